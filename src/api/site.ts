@@ -1,0 +1,203 @@
+/**
+ * The whole site as one balancer sees it: the data of the dashboard, `muster top` and `/metrics`.
+ * Times are Unix times in ms by the agent's clock. Texts can come from strangers.
+ */
+
+/**
+ * `users`: requests wait or fail now. `reserve`: something is missing, or a few requests fail.
+ * `none`: nothing is missing and no request fails. docs/dashboard.md has the exact limits.
+ */
+export type Harm = 'none' | 'reserve' | 'users'
+
+/** The headline of the site. */
+export interface Verdict {
+  readonly harm: Harm
+  /** What is wrong, such as `web-2 keeps crashing.` Or `All is well.` */
+  readonly trouble: string
+  /** What it means for users, such as `Users are not affected.` Can be empty if all is well. */
+  readonly users: string
+  /** The cause as a quote, and what still works. */
+  readonly detail: string
+  /** The start of the trouble. It stays for ten minutes after the trouble is over. */
+  readonly sinceMs?: number | undefined
+  /** The `id` of the server that the trouble is about. */
+  readonly server?: string | undefined
+}
+
+/** Returns the headline as one line. With `users`, the half about users comes first. */
+export function headlineOf({ harm, trouble, users }: Verdict): string {
+  return (harm === 'users' ? `${users} ${trouble}` : `${trouble} ${users}`).trim()
+}
+
+/** All that the dashboard shows, except figures of traffic. */
+export interface SiteReport {
+  /** The settings `dashboard.name` and `dashboard.colour`. */
+  readonly name?: string | undefined
+  readonly colour?: string | undefined
+  /** The balancer that reports. */
+  readonly node: string
+  /** Numbers of members that this node hears, and that it should hear. Both count this node. */
+  readonly hears: { readonly alive: number; readonly all: number }
+  readonly verdict: Verdict
+  /** The findings of `muster doctor` that need a look, the worst first. At most 20. */
+  readonly problems: readonly { readonly sentence: string; readonly server?: string | undefined }[]
+  /** The addresses on which this balancer takes requests, such as `:443`. */
+  readonly addresses: readonly string[]
+  /** This node is first. */
+  readonly balancers: readonly SiteBalancer[]
+  readonly pools: readonly SitePool[]
+  readonly routes: readonly SiteRoute[]
+  readonly jobs: readonly SiteJob[]
+  /** The changes of the last hour, but at least the last five. The newest is first. At most 50. */
+  readonly changes: readonly SiteChange[]
+}
+
+export interface SiteBalancer {
+  readonly name: string
+  /** Why it takes no requests or cannot be asked, in a few words. */
+  readonly problem?: string | undefined
+}
+
+export interface SitePool {
+  readonly name: string
+  /** Sorted by name. A server that has crashed stays in the list. */
+  readonly servers: readonly SiteServer[]
+}
+
+export interface SiteServer {
+  /** Pool, member and port, such as `web/web-2:3000`. Only `port: auto` changes it. */
+  readonly id: string
+  /** The name for `muster why` and `muster drain`. */
+  readonly name: string
+  /** Absent for a server that the template lists itself. Nothing can be done with it. */
+  readonly member?: string | undefined
+  readonly address?: string | undefined
+  /** `drained`: by an operator, who can take it back. `draining`: by its own agent. */
+  readonly state: 'ready' | 'drained' | 'draining' | 'out'
+  /** True if somebody should look at the server. It can still be `ready`. */
+  readonly needsLook: boolean
+  /** A few words, such as `keeps crashing`. Empty if all is well. */
+  readonly note: string
+  /** The sentence of `muster why`. Absent if all is well. */
+  readonly sentence?: string | undefined
+  /** Why its agent cannot be asked for a restart, logs or figures. Absent: it can. */
+  readonly unreachable?: string | undefined
+}
+
+/** Where requests for a host name and a path go. */
+export interface SiteRoute {
+  /** Absent: all other names. */
+  readonly host?: string | undefined
+  readonly path?: string | undefined
+  readonly pool: string
+  readonly certificateEndMs?: number | undefined
+}
+
+/** A drain, a restart or a deploy that runs now. */
+export interface SiteJob {
+  /** For example `Draining api-2`. */
+  readonly title: string
+  /** For example `3 requests left` or `1 of 4 hosts done`. */
+  readonly note: string
+  /** From 0 to 1. Absent: not known. */
+  readonly progress?: number | undefined
+  /** Absent if the job cannot be stopped. */
+  readonly stop?: SiteAction | undefined
+}
+
+export interface SiteAction {
+  /** The text of the button. */
+  readonly label: string
+  /** The same action on the command line. */
+  readonly command: string
+  readonly method: 'POST' | 'DELETE'
+  /** With its parameters, such as `/v1/drain?server=api-2`. */
+  readonly path: string
+}
+
+export interface SiteChange {
+  readonly atMs: number
+  /** Repeats are folded, such as `web-2 crashed, 4th time`. */
+  readonly what: string
+  readonly why: string
+  readonly who: string
+  readonly isTrouble: boolean
+}
+
+export interface Figures {
+  /** Requests that ended, and requests that failed. Both for each second. */
+  readonly requests: number
+  readonly failed: number
+  /** Number of requests that wait for a server. */
+  readonly waiting: number
+  /** Mean time to the first byte. Absent with less than 10 requests a second, because it would be old. */
+  readonly answerMs?: number | undefined
+}
+
+/** The traffic of this balancer. */
+export interface TrafficSample {
+  readonly atMs: number
+  readonly site: Figures
+  readonly pools: Readonly<Record<string, Figures>>
+  /** By `id`. In large pools they are read less often. Absent: the last ones still hold. */
+  readonly servers?: Readonly<Record<string, Figures>> | undefined
+  /** Requests a second of the other balancers, if they have answered. */
+  readonly balancers: Readonly<Record<string, number>>
+}
+
+/** Answers `GET /v1/traffic`. The oldest is first. Times without an agent or HAProxy are missing. */
+export interface TrafficHistory {
+  /** Each second of the last ten minutes. */
+  readonly seconds: readonly (Figures & { readonly atMs: number })[]
+  /** Each ten seconds of the last hour. */
+  readonly hour: readonly (Figures & { readonly atMs: number })[]
+  /** Numbers of requests since the agent's start, by pool. A reload does not reset them. */
+  readonly totals: Readonly<Record<string, { readonly requests: number; readonly failed: number }>>
+}
+
+/** Answers `GET /v1/site`, for now or for the parameter `at`. */
+export interface SiteMoment {
+  readonly atMs: number
+  readonly site: SiteReport
+  /** With `servers`. Absent if nothing was measured then. */
+  readonly traffic?: TrafficSample | undefined
+}
+
+/** The server-sent events of `GET /v1/stream`: `event` and `data`. The first one is `site`. */
+export type SiteEvent =
+  /** At each change. */
+  | { readonly event: 'site'; readonly data: SiteMoment }
+  /** Each second. */
+  | { readonly event: 'traffic'; readonly data: TrafficSample }
+  /** The agent ends. With `handover`, HAProxy keeps running and another agent will follow. */
+  | { readonly event: 'bye'; readonly data: { readonly why: 'handover' | 'stop' } }
+
+/** Answers `GET /v1/host`. With the parameter `node`, it is about another host. */
+export interface HostReport {
+  /** The share of all cores that was used lately, from 0 to 1. */
+  readonly cpu: number
+  readonly memory: { readonly usedBytes: number; readonly totalBytes: number }
+  /** The disk of the agent's state directory. */
+  readonly disk: { readonly freeBytes: number; readonly totalBytes: number }
+  readonly services: readonly {
+    readonly name: string
+    readonly pool?: string | undefined
+    readonly port?: number | undefined
+    /** The image with its tag, or the folder from which the process runs. */
+    readonly version?: string | undefined
+    /** 1 is one whole core. Absent while the service has no process. */
+    readonly cpu?: number | undefined
+    readonly memoryBytes?: number | undefined
+    /** Free space on the disk of its directory. */
+    readonly diskFreeBytes?: number | undefined
+  }[]
+}
+
+/** Provides the data of the site. Only balancers have it. */
+export interface SiteBackend {
+  /** @param atMs default: now. @throws NotFoundError if nothing is known of that time */
+  moment(atMs?: number): Promise<SiteMoment>
+  traffic(): TrafficHistory
+  /** Calls `listener` at once with `site`, then with each event. @returns a function that ends this */
+  watch(listener: (event: SiteEvent) => void): () => void
+}
