@@ -1,8 +1,9 @@
 import { hasCode, type Log, messageOf, MusterError, VERSION } from '../base/index.ts'
 import { NotFoundError, RefusedError } from './errors.ts'
-import { parseHistoryQuery } from './history.ts'
+import { parseHistoryQuery, timeParam } from './history.ts'
 import { parseLogQuery } from './logs.ts'
 import { filterParam, numberParam, QueryError, reasonParam, subjectParam, textParam } from './query.ts'
+import type { SiteBackend } from './site.ts'
 import type { ApiBackend } from './status.ts'
 
 export interface ApiResponse {
@@ -18,6 +19,9 @@ const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
 
 const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
   '/v1/status': { GET: backend => backend.status() },
+  '/v1/harm': { GET: async backend => ({ verdict: (await siteOf(backend).moment()).site.verdict }) },
+  '/v1/site': { GET: (backend, query) => siteOf(backend).moment(timeParam(query, 'at')) },
+  '/v1/traffic': { GET: backend => siteOf(backend).traffic() },
   '/v1/members': { GET: async backend => ({ members: await backend.members() }) },
   '/v1/version': { GET: () => ({ version: VERSION }) },
   '/v1/events': {
@@ -88,7 +92,7 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
  * certificates, and restart or reject services, but cannot run other commands.
  */
 const PEER_PATHS = new Set([
-  ...['/v1/status', '/v1/version', '/v1/logs', '/v1/sites', '/v1/certificates'],
+  ...['/v1/status', '/v1/version', '/v1/site', '/v1/logs', '/v1/sites', '/v1/certificates'],
   ...['/v1/restart', '/v1/rollout', '/v1/reject'],
 ])
 
@@ -137,6 +141,12 @@ export async function respond(
     log.error({ path, error: messageOf(error) }, 'a request to the API failed')
     return errorResponse(500, messageOf(error))
   }
+}
+
+/** @throws NotFoundError if this node is not a balancer */
+export function siteOf({ site, node }: ApiBackend): SiteBackend {
+  if (site === undefined) throw new NotFoundError(`${node} is not a balancer; ask a balancer`)
+  return site
 }
 
 function requiredParam(query: URLSearchParams, name: string): string {

@@ -2,6 +2,7 @@
 import type { ConfigurationCommands } from './plan.ts'
 import type { HistoryQuery, HistoryPage, HistoryPools } from './history.ts'
 import type { LogPage, LogQuery } from './logs.ts'
+import type { SiteBackend } from './site.ts'
 import type { WhyReport, FindingReport } from './why.ts'
 
 export interface AgentStatus {
@@ -239,6 +240,8 @@ export interface ApiBackend {
    */
   events(since: number | undefined, waitMs: number): Promise<EventPage>
   status(): Promise<AgentStatus>
+  /** Undefined if this node is not a balancer. */
+  readonly site?: SiteBackend | undefined
   members(): Promise<readonly MemberReport[]>
   /** Returns records of the journal. If `query.at` is set, returns the pools at that time. */
   history(query: HistoryQuery): Promise<HistoryPage | HistoryPools>

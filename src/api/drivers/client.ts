@@ -3,6 +3,7 @@ import { AgentUnreachableError, ApiResponseError, NotFoundError, RefusedError } 
 import type { HistoryPage, HistoryPools } from '../history.ts'
 import type { LogPage } from '../logs.ts'
 import type { ApplyReport, GenerationReport, PlanReport } from '../plan.ts'
+import type { SiteMoment, TrafficHistory, Verdict } from '../site.ts'
 import type {
   AgentStatus,
   DrainList,
@@ -17,6 +18,11 @@ import { answerOf } from './answer.ts'
 /** The type of the answer to each request. The comments list the request's parameters. */
 export interface ApiResponses {
   'GET /v1/status': AgentStatus
+  /** A node that is not a balancer asks the balancers. Without an answer, there is no verdict. */
+  'GET /v1/harm': { readonly verdict?: Verdict | undefined }
+  /** Parameters: `at` (a time in the last hour), `node`. */
+  'GET /v1/site': SiteMoment
+  'GET /v1/traffic': TrafficHistory
   'GET /v1/members': { readonly members: readonly MemberReport[] }
   'GET /v1/version': { readonly version: string }
   /** Parameters: `since` (an index), `wait` (ms that the agent waits for an event). */
