@@ -1,0 +1,92 @@
+/** The site in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
+import type { Harm, SiteMoment, SiteReport, TrafficHistory } from './site.ts'
+
+/** A sample without a value is left out. */
+type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
+
+const HARM_LEVELS: Readonly<Record<Harm, number>> = { none: 0, reserve: 1, users: 2 }
+const SERVER_STATES = ['ready', 'drained', 'draining', 'out'] as const
+
+/** Answers `GET /metrics`. No label holds a sentence, because each new text would be a new series. */
+export function metricsText({ site, traffic }: SiteMoment, { totals }: TrafficHistory): string {
+  const totalOf = new Map(Object.entries(totals))
+  const figuresOf = new Map(Object.entries(traffic?.pools ?? {}))
+  const byPool = (value: (pool: string) => number | undefined): Sample[] =>
+    site.pools.map(({ name }) => [{ pool: name }, value(name)])
+  return [
+    metric('harm', '0: all is well. 1: something needs a look. 2: users are affected.', [
+      [{}, HARM_LEVELS[site.verdict.harm]],
+    ]),
+    metric(
+      'requests_total',
+      'Requests that have ended, the failed ones included.',
+      byPool(pool => totalOf.get(pool)?.requests ?? 0),
+    ),
+    metric(
+      'requests_failed_total',
+      'Requests that got a status 5xx or were broken off.',
+      byPool(pool => totalOf.get(pool)?.failed ?? 0),
+    ),
+    metric(
+      'requests_waiting',
+      'Requests that wait for a server.',
+      byPool(pool => figuresOf.get(pool)?.waiting),
+    ),
+    metric(
+      'answer_time_seconds',
+      'Mean time to the first byte. Absent with less than 10 requests a second.',
+      byPool(pool => toSeconds(figuresOf.get(pool)?.answerMs)),
+    ),
+    ...serverMetrics(site),
+    metric('members', 'Members that this balancer should hear.', [[{}, site.hears.all]]),
+    metric('members_alive', 'Members that this balancer hears.', [[{}, site.hears.alive]]),
+    metric(
+      'certificate_end_timestamp_seconds',
+      'The Unix time at which the certificate of a host name ends.',
+      site.routes.map(({ host = '*', certificateEndMs }) => [{ host }, toSeconds(certificateEndMs)]),
+    ),
+  ].join('')
+}
+
+function serverMetrics({ pools }: SiteReport): string[] {
+  const byState = pools.flatMap(({ name: pool, servers }) =>
+    SERVER_STATES.map(
+      (state): Sample => [{ pool, state }, servers.filter(one => one.state === state).length],
+    ),
+  )
+  const inTraffic = pools.flatMap(({ name: pool, servers }) =>
+    servers.map(({ name, state }): Sample => [{ pool, server: name }, state === 'ready' ? 1 : 0]),
+  )
+  return [
+    metric('pool_servers', 'Servers of a pool in each state.', byState),
+    metric('server_in_traffic', '1 if the server gets new requests.', inTraffic),
+  ]
+}
+
+/** A name that ends with `_total` is a counter. Samples with the same labels are written once. */
+function metric(shortName: string, help: string, samples: readonly Sample[]): string {
+  const name = `muster_${shortName}`
+  const values = new Map(
+    samples
+      .filter(([, value]) => Number.isFinite(value))
+      .map(([labels, value]) => [labelsText(labels), value]),
+  )
+  return [
+    `# HELP ${name} ${help}\n`,
+    `# TYPE ${name} ${name.endsWith('_total') ? 'counter' : 'gauge'}\n`,
+    ...[...values].map(([labels, value]) => `${name}${labels} ${value}\n`),
+  ].join('')
+}
+
+function labelsText(labels: Sample[0]): string {
+  const pairs = Object.entries(labels).map(([key, value]) => {
+    // The format has no escapes for control characters, except for the end of a line.
+    const escaped = value.replace(/["\\]/g, '\\$&').replace(/\p{C}/gu, '?')
+    return `${key}="${escaped}"`
+  })
+  return pairs.length === 0 ? '' : `{${pairs.join(',')}}`
+}
+
+function toSeconds(ms: number | undefined): number | undefined {
+  return ms === undefined ? undefined : ms / 1_000
+}
