@@ -97,7 +97,11 @@ export const FileSchema = z.strictObject({
       .describe(
         'A unix socket with mode 0600. Its path has at most 96 bytes. Default `<run_dir>/agent.sock`.',
       ),
-    listen: address(7374).optional().describe('Serve the API also on this TCP address, but read-only.'),
+    listen: address(7374)
+      .optional()
+      .describe(
+        'Serve the API also on this TCP address. Each request needs a key from `muster dashboard`.',
+      ),
     peer_port: z
       .union([z.literal(false), port], 'takes a port, or false')
       .optional()
@@ -106,6 +110,31 @@ export const FileSchema = z.strictObject({
           'All hosts need the same. Default: the port of gossip plus 1, but none without a configuration file. `false`: none.',
       ),
   }).describe('The HTTP API of this agent.'),
+  dashboard: section({
+    listen: z
+      .union([z.literal(false), address(0)], 'takes an address such as 127.0.0.1:737, or false')
+      .optional()
+      .describe(
+        "The page's address. Default: `127.0.0.1`, in a container all its addresses. The default port is 737 " +
+          'if the agent is root, else 7375. `false`: none.',
+      ),
+    host: line
+      .toLowerCase()
+      .regex(/^(?=.{1,253}$)[a-z0-9-]+(\.[a-z0-9-]+)*$/, 'takes a host name such as ops.example.org')
+      .optional()
+      .describe("Serve the page also under this host name, through the site's own HTTPS."),
+    name: line
+      .min(1, 'must not be empty')
+      .max(60, 'takes at most 60 characters')
+      .optional()
+      .describe('The name of the site on the page, such as `Shop, production`.'),
+    colour: text
+      .regex(/^#[0-9a-fA-F]{6}$/, 'takes a colour in quotes, such as "#7c3aed"')
+      .optional()
+      .describe('The colour of that name, such as `"#7c3aed"`. It tells sites apart.'),
+  }).describe(
+    'Only on balancers: the page that `muster dashboard` opens ([dashboard.md](dashboard.md)).',
+  ),
   journal: section({
     max_bytes: z
       .int('takes a number of bytes')

@@ -81,11 +81,16 @@ const ROWS: readonly Row[] = [
   ['log.syslog_facility', 'text', '', 'syslog_facility'],
   ['api.socket', 'text', 'socket', '', 'PATH', 'unix socket of the HTTP API'],
   ['api.listen', 'text', 'api-addr', '', 'ADDR', 'HTTP API also on TCP (off)'],
+  ['dashboard.listen', 'text', ''],
+  ['dashboard.host', 'text', ''],
   ['services_dir', 'text', ''],
   ['stop_timeout', 'text', 'stop-timeout', '', 'TIME', 'maximum time for the whole stop (no maximum)'],
   ['state_dir', 'text', 'state-dir', '', 'DIR', 'files that must survive a restart (/var/lib/muster)'],
   ['run_dir', 'text', 'run-dir', '', 'DIR', 'sockets and locks (/run/muster)'],
 ]
+
+/** Settings that take an address or `false`. */
+const CAN_BE_OFF = ['cluster.rpc', 'dashboard.listen']
 
 export const SETTINGS: readonly Setting[] = ROWS.map(
   ([path, kind, flag, serfKey = '', placeholder = '', help = '']) => {
@@ -125,7 +130,7 @@ export function valueFromText(setting: Setting, texts: readonly string[]): unkno
       return booleanFrom(last, setting.kind === 'inverted')
     case 'object':
     case 'text':
-      return setting.path === 'cluster.rpc' && last === 'false' ? false : last
+      return CAN_BE_OFF.includes(setting.path) && last === 'false' ? false : last
   }
 }
 

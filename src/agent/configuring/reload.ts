@@ -37,6 +37,7 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
     ['balancer.config', running.balancer?.config, next.balancer?.config],
     ['docker', running.docker, next.docker],
     ['api', running.api, next.api],
+    ['dashboard', running.dashboard, next.dashboard],
     ['state_dir', running.state_dir, next.state_dir],
     ['run_dir', running.run_dir, next.run_dir],
     ['journal', running.journal, next.journal],
