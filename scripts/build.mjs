@@ -1,9 +1,10 @@
 // Bundles the command line, `muster/ledger` and the sample application into dist/, so that the published package has no
 // dependencies to resolve. With --types it also writes the declarations of `muster/ledger`. Code behind an `import()` gets a
 // file of its own: a backend agent loads neither the template engine nor lab/. The new dist/ replaces the old one in one
-// step, so that nobody starts from half of it.
+// step, so that nobody starts from half of it. The dashboard becomes one compressed file, dist/page.html.br.
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { brotliCompressSync } from 'node:zlib'
 import { rolldown } from 'rolldown'
 
 const input = {
@@ -62,6 +63,34 @@ function licensesOf(modules) {
   return texts.join(`\n${'-'.repeat(80)}\n\n`)
 }
 
+const PAGE_BYTES_MAX = 40_000
+
+/** Writes the dashboard with its script and its style inside. @returns the modules in it */
+async function buildPage(path) {
+  const page = await rolldown({ input: 'src/page/index.tsx', platform: 'browser', logLevel: 'warn' })
+  const [{ code, moduleIds }] = (await page.generate({ format: 'esm', minify: true })).output
+  await page.close()
+  if (/<\/?script|<!--/i.test(code)) throw new Error('the script of the page would break its HTML')
+  const style = readFileSync('src/page/page.css', 'utf8')
+    .replace(/\/\*.*?\*\//gs, '')
+    .replace(/\s+/g, ' ')
+  const html = brotliCompressSync(`<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Muster</title>
+<link rel="icon" href="data:,">
+<style>${style}</style>
+<script type="module">${code}</script>
+<body></body>
+</html>
+`)
+  if (html.length > PAGE_BYTES_MAX)
+    throw new Error(`the page has ${html.length} bytes, but may have only ${PAGE_BYTES_MAX}`)
+  writeFileSync(path, html)
+  return moduleIds
+}
+
 const bundle = await rolldown({
   input,
   platform: 'node',
@@ -77,7 +106,9 @@ const { output } = await bundle.write({
   chunkFileNames: 'chunks/[name]-[hash].js',
 })
 await bundle.close()
-writeFileSync(`${fresh}/licenses.txt`, licensesOf(output.flatMap(({ moduleIds = [] }) => moduleIds)))
+const pageModules = await buildPage(`${fresh}/page.html.br`)
+const modules = [...output.flatMap(({ moduleIds = [] }) => moduleIds), ...pageModules]
+writeFileSync(`${fresh}/licenses.txt`, licensesOf(modules))
 if (process.argv.includes('--types')) {
   const options = [
     '--noEmit',

@@ -19,6 +19,7 @@ const below: Record<string, readonly string[]> = {
   import: ['haproxy', 'base'],
   acme: ['base'],
   api: ['base'],
+  page: ['api'],
   journal: ['base'],
   agent: [
     'api',
@@ -53,6 +54,7 @@ const order: Record<string, readonly string[]> = {
   haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
   acme: ['.', 'drivers'],
   api: ['.', 'drivers'],
+  page: ['.', 'drivers', 'views'],
   journal: ['.', 'drivers'],
   agent: [
     ...['drivers', 'endpoints', 'config', 'peers', 'joining', 'sentences', 'findings', 'containers'],
@@ -83,7 +85,7 @@ const labBelow: Record<string, readonly string[]> = {
 const root = resolve(import.meta.dirname, '..')
 const src = join(root, 'src')
 const files = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter(name =>
-  name.endsWith('.ts'),
+  /\.tsx?$/.test(name),
 )
 
 interface Import {
@@ -140,7 +142,9 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   const wrong = local.filter(({ file, to }) => moduleOf(file) !== moduleOf(to) && !isEntrance(to))
   // the agent and the commands are loaded late, one by one, so that a node loads only what it uses
   const late = wrong.filter(({ file, to }) => !(moduleOf(file) === 'cli' && moduleOf(to) === 'agent'))
-  expect(late.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+  // a browser cannot load api/index.ts, so the page takes only types from there
+  const rest = late.filter(({ file, to }) => !(moduleOf(file) === 'page' && to === 'api/site.ts'))
+  expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
 test('the product loads test tools only when one of their commands is called', () => {
@@ -173,7 +177,7 @@ test('the folders of the test tools import in one direction', () => {
 
 /** The folder of a file in a module: `drivers` for `serf/drivers/serf.ts`, and `.` for files beside `index.ts`. */
 const folderOf = (path: string) => (path.split('/').length > 2 ? (path.split('/')[1] as string) : '.')
-const isExempt = (path: string) => /\.test\.ts$|^\w+\/index\.ts$/.test(path)
+const isExempt = (path: string) => /\.test\.ts$|^\w+\/index\.tsx?$/.test(path)
 
 test('every folder of a module has its place in the order', () => {
   const used = files.filter(name => name.includes('/') && !isExempt(name))
@@ -203,7 +207,7 @@ const worldModules = /^node:(fs|net|dgram|child_process|http|https|dns|os|tls)/
 test('the world is touched in drivers, base and cli only', () => {
   const simulator = readdirSync(join(root, 'lab/simulator'), { recursive: true, encoding: 'utf8' })
   const outside = [...files, ...simulator.map(name => `../lab/simulator/${name}`)].filter(
-    name => name.endsWith('.ts') && !/^(base|cli)\/|\/drivers\/|\.test\.ts$/.test(name),
+    name => /\.tsx?$/.test(name) && !/^(base|cli)\/|\/drivers\/|\.test\.ts$/.test(name),
   )
   const modules = outside
     .flatMap(name => importsOf(join(src, name)))

@@ -1,0 +1,55 @@
+/** The part of the address after `#`: `code` is a link's code, and `at` a Unix time in ms. */
+import { effect } from '@preact/signals'
+import type { SiteMoment } from '../../api/index.ts'
+import { login, past, wantedMs } from '../state.ts'
+import { type AgentError, ask, logIn } from './agent.ts'
+
+/** While somebody drags the slider, the agent is asked at most so often. */
+const ASK_PAUSE_MS = 120
+
+/** Resolves when the page has its key, or knows that it has none. */
+export async function followAddress(): Promise<void> {
+  addEventListener('hashchange', () => void readAddress())
+  await readAddress()
+}
+
+/** Loads the time that the user has chosen, and writes it into the address. */
+export function followPast(): void {
+  let askedMs = -Infinity
+  effect(() => {
+    const atMs = wantedMs.value
+    if (atMs === undefined || login.value === undefined) {
+      past.value = undefined
+      return writeAddress()
+    }
+    const timer = setTimeout(
+      () => {
+        askedMs = performance.now()
+        writeAddress()
+        void loadPast(atMs)
+      },
+      askedMs + ASK_PAUSE_MS - performance.now(),
+    )
+    return () => clearTimeout(timer)
+  })
+}
+
+async function readAddress(): Promise<void> {
+  const words = new URLSearchParams(location.hash.slice(1))
+  const at = words.get('at') ?? ''
+  wantedMs.value = /^\d{1,15}$/.test(at) ? Number(at) : undefined
+  writeAddress()
+  if (words.has('code') || login.peek() === undefined) await logIn(words.get('code'))
+}
+
+function writeAddress(): void {
+  const atMs = wantedMs.peek()
+  history.replaceState(null, '', atMs === undefined ? location.pathname : `#at=${atMs}`)
+}
+
+async function loadPast(atMs: number): Promise<void> {
+  const answer = await ask<SiteMoment>(`/v1/site?at=${atMs}`).catch((error: AgentError) => ({
+    error: error.status === 404 ? 'This balancer has no record of that time.' : `${error.message}.`,
+  }))
+  if (wantedMs.peek() === atMs) past.value = { ...answer, atMs }
+}

@@ -1,0 +1,90 @@
+/** Requests to the agent, and the key for them. */
+import { effect } from '@preact/signals'
+import { isVisible, type Login, login, refusal } from '../state.ts'
+import { printable } from '../words.ts'
+
+const STORED = 'muster-login'
+
+export class AgentError extends Error {
+  readonly status: number
+
+  constructor(status: number, message: string) {
+    super(message)
+    this.status = status
+  }
+}
+
+/** Exchanges the code of a link for a key. Without a good code, an earlier key is used. */
+export async function logIn(code: string | null): Promise<void> {
+  let problem = ''
+  if (code !== null)
+    await ask<Login>('/v1/login', {
+      method: 'POST',
+      headers: { authorization: `Bearer ${code}` },
+    }).then(
+      store,
+      () => (problem = 'This link does not work. A link works only once, and only for ten minutes.'),
+    )
+  const stored = sessionStorage.getItem(STORED) ?? localStorage.getItem(STORED)
+  login.value = stored === null ? undefined : (JSON.parse(stored) as Login)
+  refusal.value = stored === null ? problem : undefined
+}
+
+/** @throws AgentError if the agent refuses. Status 0: it does not answer. */
+export async function request(path: string, init: RequestInit = {}): Promise<Response> {
+  const used = login.peek()
+  const headers = { authorization: `Bearer ${used?.key}` }
+  const response = await fetch(path, { headers, cache: 'no-store', ...init }).catch(() => {
+    throw new AgentError(0, 'The agent does not answer')
+  })
+  if (response.ok) return response
+  if (response.status === 401 && init.headers === undefined && used === login.peek()) forgetKey()
+  const { error } = await response
+    .text()
+    .then(parse<{ error?: string }>)
+    .catch(() => ({ error: '' }))
+  throw new AgentError(response.status, error || `The answer has the status ${response.status}`)
+}
+
+export async function ask<T>(path: string, init?: RequestInit): Promise<T> {
+  return parse(await (await request(path, init)).text())
+}
+
+/** Reads JSON from the agent. All texts pass here, so no view has to clean them. */
+export function parse<T>(json: string): T {
+  return JSON.parse(json, (_key, value) => (typeof value === 'string' ? printable(value) : value)) as T
+}
+
+export function pathOf(path: string, query: Record<string, string>): string {
+  return `${path}?${new URLSearchParams(query).toString()}`
+}
+
+/** Runs `step` again and again, with a pause between. @returns a function that ends this */
+export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<void>): () => void {
+  const ended = new AbortController()
+  void (async () => {
+    while (!ended.signal.aborted) {
+      await step(ended.signal)
+      await new Promise(done => setTimeout(done, pauseMs))
+    }
+  })()
+  return () => ended.abort()
+}
+
+/** Like `repeat`, but not in a hidden tab: a browser has only six connections for all its tabs. */
+export const repeatWhileVisible: typeof repeat = (pauseMs, step) =>
+  effect(() => (isVisible.value ? repeat(pauseMs, step) : undefined))
+
+/** An operator's key ends with the tab. A viewer's key stays, for a screen on the wall. */
+function store(fresh: Login): void {
+  sessionStorage.removeItem(STORED)
+  const storage = fresh.role === 'viewer' ? localStorage : sessionStorage
+  storage.setItem(STORED, JSON.stringify(fresh))
+}
+
+function forgetKey(): void {
+  const storage = login.peek()?.role === 'viewer' ? localStorage : sessionStorage
+  storage.removeItem(STORED)
+  login.value = undefined
+  refusal.value = 'Its key is no longer valid.'
+}

@@ -1,0 +1,46 @@
+/** The browser's tab: its title, its icon, its colours, and whether somebody can see it. */
+import { effect } from '@preact/signals'
+import { headlineOf } from '../../api/site.ts'
+import { type Headline, liveHeadline } from '../headline.ts'
+import { isDark, isVisible, liveSite } from '../state.ts'
+
+const THEME = 'muster-theme'
+
+/** The shapes differ, too, for people who do not see the colours. */
+const ICONS: Record<Headline['harm'], string> = {
+  none: '<circle cx="8" cy="8" r="6" fill="#3a86bf"/>',
+  reserve: '<path d="M8 1l8 14H0z" fill="#e08a1e"/>',
+  users:
+    '<path d="M0 0h16v16H0z" fill="#c4123f"/><path d="M4 4l8 8m0-8l-8 8" stroke="#fff" stroke-width="2"/>',
+  unknown: '<circle cx="8" cy="8" r="5.5" fill="none" stroke="#888" stroke-width="2"/>',
+}
+
+export function followTab(): void {
+  const look = () => (isVisible.value = !document.hidden)
+  document.addEventListener('visibilitychange', look)
+  look()
+
+  const system = matchMedia('(prefers-color-scheme: dark)')
+  const choose = () => {
+    const theme = localStorage.getItem(THEME)
+    isDark.value = theme === null ? system.matches : theme === 'dark'
+  }
+  system.addEventListener('change', choose)
+  choose()
+  effect(() => void (document.documentElement.dataset['theme'] = isDark.value ? 'dark' : 'light'))
+
+  effect(() => {
+    const { harm, ...words } = liveHeadline.value
+    const line = headlineOf({ ...words, harm: harm === 'unknown' ? 'none' : harm })
+    document.title = `${line} · ${liveSite.value?.name ?? 'Muster'}`
+    const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${ICONS[harm]}</svg>`
+    const href = `data:image/svg+xml,${encodeURIComponent(icon)}`
+    const link = document.querySelector('link')
+    if (link !== null && link.href !== href) link.href = href
+  })
+}
+
+export function switchTheme(): void {
+  isDark.value = !isDark.value
+  localStorage.setItem(THEME, isDark.value ? 'dark' : 'light')
+}

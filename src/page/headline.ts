@@ -1,0 +1,49 @@
+import { computed } from '@preact/signals'
+import type { Verdict } from '../api/index.ts'
+import { headlineOf } from '../api/site.ts'
+import { type Contact, contact, liveSite, nowMs, past, refusal } from './state.ts'
+import { clock } from './words.ts'
+
+/** `unknown`: the page cannot know how the site is. */
+export interface Headline extends Omit<Verdict, 'harm'> {
+  readonly harm: Verdict['harm'] | 'unknown'
+}
+
+/** The agent's verdict. Without contact, the headline says so: an old "All is well" must not stay. */
+export const liveHeadline = computed((): Headline => {
+  const site = liveSite.value
+  if (refusal.value !== undefined) return unknown('This page needs a key.', '', refusal.value)
+  if (contact.value === 'live' && site) return site.verdict
+  const [trouble, advice] = lossOf(contact.value, site?.node ?? 'the balancer')
+  if (site === undefined) return unknown(trouble, '', advice)
+  const last = `At ${clock(nowMs.value)} it said: “${headlineOf(site.verdict)}”`
+  return unknown(trouble, 'What this page shows is old.', `${last} ${advice}`)
+})
+
+export const headline = computed((): Headline => {
+  if (past.value === undefined || refusal.value !== undefined) return liveHeadline.value
+  const { site, atMs, error = '' } = past.value
+  return site?.verdict ?? unknown(`Nothing is known of ${clock(atMs, nowMs.peek())}.`, '', error)
+})
+
+function unknown(trouble: string, users: string, detail: string): Headline {
+  return { harm: 'unknown', trouble, users, detail }
+}
+
+function lossOf(contact: Contact, node: string): [trouble: string, advice: string] {
+  switch (contact) {
+    case 'connecting':
+      return ['Connecting…', '']
+    case 'handover':
+      return [
+        `The agent of ${node} restarts.`,
+        'HAProxy keeps running. The page waits for the new agent.',
+      ]
+    case 'stop':
+      return [`The agent of ${node} has stopped.`, 'Look from another balancer, or start the agent.']
+    case 'busy':
+      return [`Too many pages are open on ${node}.`, 'Close one of them. This page keeps trying.']
+    default:
+      return [`No contact with ${node}.`, 'The site itself may still work. The page keeps trying.']
+  }
+}

@@ -1,0 +1,58 @@
+/** All that the page knows. Times are those of the agent, because the browser's clock can be wrong. */
+import { computed, signal } from '@preact/signals'
+import type { SiteMoment, SiteReport, TrafficHistory, TrafficSample } from '../api/index.ts'
+
+export const MINUTE_MS = 60_000
+export const HOUR_MS = 60 * MINUTE_MS
+
+export interface Login {
+  readonly key: string
+  readonly user: string
+  readonly role: 'operator' | 'viewer'
+}
+
+/** `busy`: the agent has too many streams. `handover` and `stop`: the agent has said why it ends. */
+export type Contact = 'connecting' | 'live' | 'lost' | 'busy' | 'handover' | 'stop'
+
+export const login = signal<Login>()
+/** Why the page has no key. Empty if it never had one. Undefined while it has one, or asks for one. */
+export const refusal = signal<string>()
+export const contact = signal<Contact>('connecting')
+/** The time of the agent's last event. */
+export const nowMs = signal(0)
+export const liveSite = signal<SiteReport>()
+export const liveTraffic = signal<TrafficSample>()
+export const seconds = signal<TrafficHistory['seconds']>([])
+export const hour = signal<TrafficHistory['hour']>([])
+
+/** The time that the user has chosen. Undefined: now. */
+export const wantedMs = signal<number>()
+/** The agent's answer about a chosen time. */
+export const past = signal<Partial<SiteMoment> & { readonly atMs: number; readonly error?: string }>()
+
+export const search = signal('')
+/** The `id` of the server whose card is open. */
+export const opened = signal<string>()
+export const isDark = signal(false)
+export const isVisible = signal(true)
+
+export const site = computed(() => (past.value ? past.value.site : liveSite.value))
+export const traffic = computed(() => (past.value ? past.value.traffic : liveTraffic.value))
+export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
+/** `shownMs` in whole minutes, for views that need not change each second. */
+export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)
+export const isLive = computed(() => wantedMs.value === undefined && contact.value === 'live')
+export const mayAct = computed(() => isLive.value && login.value?.role === 'operator')
+
+/** The traffic of the ten minutes before the time that is shown. */
+export const recent = computed(() => {
+  const firstMs = seconds.value[0]?.atMs ?? Infinity
+  return [...hour.value.filter(({ atMs }) => atMs < firstMs), ...seconds.value].filter(
+    ({ atMs }) => atMs <= shownMs.value && atMs > shownMs.value - 10 * MINUTE_MS,
+  )
+})
+
+export function isFound(...texts: readonly (string | undefined)[]): boolean {
+  const wanted = search.value.trim().toLowerCase()
+  return texts.some(text => text?.toLowerCase().includes(wanted))
+}

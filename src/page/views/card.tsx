@@ -1,0 +1,224 @@
+/** The card of one server. */
+import { computed, effect, useSignal } from '@preact/signals'
+import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
+import type { HostReport, SiteServer } from '../../api/index.ts'
+import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
+import { isLive, liveSite, login, opened, past, site, traffic } from '../state.ts'
+import { amount, bytes, percent, quoted, sentence } from '../words.ts'
+import { Action } from './action.tsx'
+import { Evidence, Log } from './log.tsx'
+
+type Service = HostReport['services'][number]
+
+interface Subject {
+  readonly server: SiteServer
+  readonly pool: string
+}
+
+const HOST_POLL_MS = 3_000
+/** On narrower screens the card covers the page. The same number is in page.css. */
+const WIDE = '(min-width: 1201px)'
+
+/** The element that gets the focus back. Undefined if the card has opened by itself. */
+let opener: Element | undefined
+
+export const openServer = computed((): Subject | undefined => {
+  const id = opened.value
+  if (id === undefined) return undefined
+  const all = site.value?.pools.flatMap(({ name, servers }) =>
+    servers.map(server => ({ server, pool: name })),
+  )
+  // With `port: auto`, a restart changes the end of the id.
+  const similar = all?.filter(({ server }) => withoutPort(server.id) === withoutPort(id))
+  return similar?.length === 1 ? similar[0] : similar?.find(({ server }) => server.id === id)
+})
+export const openId = computed(() => openServer.value?.server.id)
+
+const worst = computed(() => {
+  const verdict = liveSite.value?.verdict
+  return verdict?.harm === 'none' ? undefined : verdict?.server
+})
+// The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
+effect(() => {
+  if (worst.value === undefined || openServer.peek() || !matchMedia(WIDE).matches) return
+  opener = undefined
+  opened.value = worst.value
+})
+
+export function openCard(id: string): void {
+  opener = document.activeElement ?? document.body
+  if (openId.value === id) document.querySelector<HTMLElement>('.card')?.focus()
+  opened.value = id
+}
+
+export function closeCard(): void {
+  const row = document.querySelector(`[data-id="${CSS.escape(openId.value ?? '')}"]`)
+  const hadFocus = document.activeElement?.closest('.card')
+  opened.value = undefined
+  const back = opener?.isConnected && opener !== document.body ? opener : row
+  if (hadFocus && back instanceof HTMLElement) back.focus()
+  opener = undefined
+}
+
+export function Card({ server, pool }: Subject) {
+  const card = useRef<HTMLElement>(null)
+  useLayoutEffect(() => {
+    if (opener !== undefined) card.current?.focus()
+  }, [])
+  return (
+    <section class="card" ref={card} tabIndex={-1} aria-label={`Server ${server.name}`}>
+      <header>
+        <h2>{server.name}</h2>
+        <small>{server.address}</small>
+        <button type="button" title="Key: Esc" onClick={closeCard}>
+          Close
+        </button>
+      </header>
+      <p class="lead">{sentence(server.sentence ?? `It takes its share of the traffic of ${pool}`)}</p>
+      {isLive.value ? (
+        <Present server={server} pool={pool} />
+      ) : (
+        <>
+          <dl>
+            <Traffic id={server.id} />
+          </dl>
+          <p class="hint">Its log and the buttons are here only while the page is live.</p>
+        </>
+      )}
+    </section>
+  )
+}
+
+/** The parts that need the server's own agent. */
+function Present({ server, pool }: Subject) {
+  const node = server.unreachable === undefined ? server.member : undefined
+  const { host, error } = useHost(node)
+  const service = host && serviceOf(host, { server, pool })
+  const lack =
+    server.member === undefined
+      ? 'HAProxy’s template lists this server itself. Muster cannot drain or restart it'
+      : (server.unreachable ?? error ?? (host && !service ? 'its agent does not run it' : undefined))
+  return (
+    <>
+      <dl>
+        <Traffic id={server.id} />
+        {host && <Resources host={host} service={service} />}
+      </dl>
+      {node && service && <Log node={node} service={service.name} />}
+      {node && service && (
+        <Action
+          label="Restart"
+          command={`muster restart ${quoted(service.name)} --on ${quoted(node)}`}
+          method="POST"
+          path={pathOf('/v1/restart', { service: service.name, node })}
+          done="The restart has begun."
+        />
+      )}
+      {server.member !== undefined && <Drain server={server} pool={pool} />}
+      {lack && <p class="hint">{sentence(server.member ? `No log and no restart: ${lack}` : lack)}</p>}
+      {login.value?.role === 'viewer' && (
+        <p class="hint">
+          This key can only read. <code>muster dashboard</code> prints a link with buttons.
+        </p>
+      )}
+      <Evidence name={server.name} />
+    </>
+  )
+}
+
+function Drain({ server: { name, state }, pool }: Subject) {
+  if (state === 'drained')
+    return (
+      <Action
+        label="Take it back"
+        command={`muster drain --undo ${quoted(name)}`}
+        method="DELETE"
+        path={pathOf('/v1/drain', { server: name })}
+      />
+    )
+  const pools = site.value?.pools.filter(({ servers }) => servers.some(one => one.name === name)) ?? []
+  return (
+    <Action
+      label={state === 'out' ? 'Keep it out' : 'Drain'}
+      command={`muster drain ${quoted(name)}${pools.length > 1 ? ` --pool ${quoted(pool)}` : ''}`}
+      method="POST"
+      path={pathOf('/v1/drain', { server: name, pool })}
+      canForce
+    />
+  )
+}
+
+function Traffic({ id }: { id: string }) {
+  const { requests = 0, failed = 0, answerMs } = traffic.value?.servers?.[id] ?? {}
+  const parts = [
+    `${amount(requests)}/s`,
+    failed > 0 ? `${amount(failed)}/s fail` : 'no errors',
+    answerMs !== undefined && `${amount(answerMs)} ms`,
+  ]
+  const none = traffic.value?.servers === undefined && past.value ? 'not measured' : 'none'
+  return <Fact name="Requests" parts={requests + failed > 0 ? parts : [none]} />
+}
+
+function Resources({ host, service }: { host: HostReport; service: Service | undefined }) {
+  const { cpu, memoryBytes, diskFreeBytes, version } = service ?? {}
+  const { memory, disk } = host
+  const isOtherDisk = diskFreeBytes !== undefined && bytes(diskFreeBytes) !== bytes(disk.freeBytes)
+  return (
+    <>
+      {version && <Fact name="Version" parts={[version]} />}
+      <Fact
+        name="Processor"
+        parts={[cpu !== undefined && `${percent(cpu)} of a core`, `host ${percent(host.cpu)}`]}
+      />
+      <Fact
+        name="Memory"
+        parts={[
+          memoryBytes !== undefined && bytes(memoryBytes),
+          `host ${bytes(memory.usedBytes)} of ${bytes(memory.totalBytes)}`,
+        ]}
+      />
+      <Fact
+        name="Free disk"
+        parts={[
+          isOtherDisk && bytes(diskFreeBytes),
+          `host ${bytes(disk.freeBytes)} of ${bytes(disk.totalBytes)}`,
+        ]}
+      />
+    </>
+  )
+}
+
+function Fact({ name, parts }: { name: string; parts: readonly (string | false)[] }) {
+  return (
+    <>
+      <dt>{name}</dt>
+      <dd>{parts.filter(Boolean).join(' · ')}</dd>
+    </>
+  )
+}
+
+function useHost(node: string | undefined): { host?: HostReport; error?: string } {
+  const answer = useSignal<{ host?: HostReport; error?: string }>({})
+  useEffect(() => {
+    answer.value = {}
+    if (node === undefined) return undefined
+    return repeatWhileVisible(HOST_POLL_MS, async signal => {
+      const fresh = await ask<HostReport>(pathOf('/v1/host', { node }), { signal }).then(
+        host => ({ host }),
+        (error: Error) => ({ error: error.message }),
+      )
+      if (!signal.aborted) answer.value = fresh
+    })
+  }, [node])
+  return answer.value
+}
+
+function serviceOf({ services }: HostReport, { server, pool }: Subject): Service | undefined {
+  const inPool = services.filter(service => service.pool === pool)
+  const exact = inPool.find(({ port }) => server.id.endsWith(`:${port}`))
+  return exact ?? (inPool.length === 1 ? inPool[0] : undefined)
+}
+
+function withoutPort(id: string): string {
+  return id.replace(/:\d+$/, '')
+}

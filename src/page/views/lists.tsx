@@ -1,0 +1,129 @@
+/** What runs now, what has changed, and where each host name goes. */
+import { useSignal } from '@preact/signals'
+import type { SiteChange, SiteJob, SiteRoute } from '../../api/index.ts'
+import { isFound, past, shownMinuteMs, traffic, wantedMs } from '../state.ts'
+import { amount, clock, DAY_MS, duration } from '../words.ts'
+import { Action } from './action.tsx'
+
+const CHANGES_SHOWN = 5
+const ROUTES_SHOWN = 8
+/** `muster doctor` warns of a certificate from this time on, too. */
+const CERTIFICATE_WARNING_MS = 14 * DAY_MS
+
+export function Jobs({ jobs }: { jobs: readonly SiteJob[] }) {
+  return (
+    <section class="jobs">
+      <h2>{past.value ? 'Running then' : 'Running now'}</h2>
+      {jobs.length === 0 && <small>No drain, restart or deploy</small>}
+      {jobs.map(({ title, note, progress, stop }) => (
+        <div class="job" key={title}>
+          <b>{title}</b>
+          {progress !== undefined && <progress value={progress} aria-label={title} />}
+          <small>{note}</small>
+          {stop && <Action {...stop} />}
+        </div>
+      ))}
+    </section>
+  )
+}
+
+export function Changes({ changes }: { changes: readonly SiteChange[] }) {
+  const found = changes.filter(({ what, why, who }) => isFound(what, why, who))
+  const [shown, more] = useFirst(found, CHANGES_SHOWN)
+  return (
+    <section class="changes">
+      <h2>Last changes</h2>
+      {found.length === 0 && <small>None</small>}
+      <ol>
+        {shown.map(({ atMs, what, why, who, isTrouble }, index) => (
+          <li key={index}>
+            <button
+              type="button"
+              title="Show the page at this time"
+              onClick={() => (wantedMs.value = Math.ceil(atMs))}
+            >
+              {clock(atMs, shownMinuteMs.value)}
+            </button>
+            <div title={`${what} ${why}`}>
+              <span class={isTrouble ? 'look' : ''}>{what}</span> <small>{why}</small>
+            </div>
+            <small>{who}</small>
+          </li>
+        ))}
+      </ol>
+      {more}
+    </section>
+  )
+}
+
+export function Routes({ routes }: { routes: readonly SiteRoute[] }) {
+  const found = routes.filter(({ host, path, pool }) => isFound(host, path, pool))
+  const [shown, more] = useFirst(found, ROUTES_SHOWN)
+  if (found.length === 0) return null
+  const others = routes.some(({ host }) => host !== undefined) ? 'all other names' : 'all names'
+  const hasCertificates = routes.some(route => route.certificateEndMs !== undefined)
+  return (
+    <section class="routes">
+      <table>
+        <thead>
+          <tr>
+            <th>Host name and path</th>
+            <th>Pool</th>
+            <th class="n">Requests</th>
+            <th class="n">Errors</th>
+            {hasCertificates && <th class="n">Certificate</th>}
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ host, path, pool, certificateEndMs }, index) => (
+            <tr key={index}>
+              <td>
+                {host ?? <small>{others} </small>}
+                {path}
+              </td>
+              <td>{pool}</td>
+              <PoolCells pool={pool} />
+              {hasCertificates && <Certificate endMs={certificateEndMs} />}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {more}
+    </section>
+  )
+}
+
+function PoolCells({ pool }: { pool: string }) {
+  const { requests, failed } = traffic.value?.pools[pool] ?? {}
+  return (
+    <>
+      {[requests, failed].map((value, index) => (
+        <td key={index} class={index === 1 && value ? 'n look' : 'n'}>
+          {amount(value)}
+          {value !== undefined && <small>/s</small>}
+        </td>
+      ))}
+    </>
+  )
+}
+
+function Certificate({ endMs }: { endMs: number | undefined }) {
+  if (endMs === undefined) return <td class="n">–</td>
+  const leftMs = endMs - shownMinuteMs.value
+  return (
+    <td class={leftMs < CERTIFICATE_WARNING_MS ? 'n look' : 'n'} title={new Date(endMs).toString()}>
+      {leftMs > 0 ? `${duration(leftMs)} left` : 'expired'}
+    </td>
+  )
+}
+
+/** Returns the first items of a list, and a button that shows the others. */
+function useFirst<T>(items: readonly T[], count: number) {
+  const showsAll = useSignal(false)
+  const button = items.length > count && (
+    <button type="button" class="more" onClick={() => (showsAll.value = !showsAll.value)}>
+      {showsAll.value ? 'Show fewer' : `Show all ${items.length}`}
+    </button>
+  )
+  return [showsAll.value ? items : items.slice(0, count), button] as const
+}

@@ -1,0 +1,76 @@
+/** The raw facts on a server's card: its log, and the evidence of `muster why`. */
+import { useSignal } from '@preact/signals'
+import { useEffect } from 'preact/hooks'
+import type { LogPage, WhyEvidence, WhyFact, WhyReport } from '../../api/index.ts'
+import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
+import { duration, quoted } from '../words.ts'
+
+const LINES_MAX = 60
+const PAUSE_MS = 500
+
+export function Log({ node, service }: { node: string; service: string }) {
+  const lines = useSignal<readonly string[] | undefined>(undefined)
+  const problem = useSignal('')
+  useEffect(() => {
+    let after: string | undefined
+    return repeatWhileVisible(PAUSE_MS, async signal => {
+      const from = after === undefined ? { last: `${LINES_MAX}` } : { after, wait: '4000' }
+      try {
+        const page = await ask<LogPage>(pathOf('/v1/logs', { node, service, ...from }), { signal })
+        const kept = after === undefined ? [] : (lines.peek() ?? [])
+        lines.value = [...kept, ...page.lines.map(({ line }) => line)].slice(-LINES_MAX)
+        after = page.more ? undefined : page.next // skips ahead if the service writes faster
+        problem.value = ''
+      } catch (error) {
+        if (!signal.aborted) problem.value = (error as Error).message
+      }
+    })
+  }, [node, service])
+  return (
+    <>
+      <h3>Its last lines</h3>
+      <div class="lines" tabIndex={0} role="group" aria-label="Log">
+        <pre>
+          {lines.value?.length === 0 && 'It has written nothing.'}
+          {lines.value?.slice(0, -1).map(line => `${line}\n`)}
+          <b>{lines.value?.at(-1)}</b>
+        </pre>
+      </div>
+      {problem.value && <p class="hint">The log has stopped: {problem.value}</p>}
+    </>
+  )
+}
+
+/** Asks only when somebody opens it, because the agent then sends requests to the server. */
+export function Evidence({ name }: { name: string }) {
+  const text = useSignal('')
+  const load = async () => {
+    text.value = 'Asking…'
+    text.value = await ask<WhyReport>(pathOf('/v1/why', { what: name })).then(
+      ({ verdict, evidence }) => [verdict.sentence, ...evidence.map(evidenceText)].join('\n\n'),
+      (error: Error) => error.message,
+    )
+  }
+  return (
+    <details class="evidence" onToggle={event => void (event.currentTarget.open && load())}>
+      <summary>
+        Evidence <code>muster why {quoted(name)}</code>
+      </summary>
+      <pre>{text.value}</pre>
+    </details>
+  )
+}
+
+function evidenceText({ from, seenBy, facts }: WhyEvidence): string {
+  const rows = Object.entries(facts).map(([key, fact]) => {
+    const label = key.replace(/Ms$/, '').replace(/[A-Z]/g, start => ` ${start.toLowerCase()}`)
+    return `  ${label}: ${factText(key, fact)}`
+  })
+  return [`${from}, as ${seenBy} sees it`, ...rows].join('\n')
+}
+
+function factText(key: string, fact: WhyFact): string {
+  if (typeof fact === 'object') return fact.map(line => `\n    ${line}`).join('')
+  if (typeof fact === 'boolean') return fact ? 'yes' : 'no'
+  return typeof fact === 'number' && key.endsWith('Ms') ? duration(fact) : String(fact)
+}

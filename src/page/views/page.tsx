@@ -1,0 +1,109 @@
+import { useEffect, useRef } from 'preact/hooks'
+import { switchTheme } from '../drivers/tab.ts'
+import { headline } from '../headline.ts'
+import { contact, isDark, liveSite, login, past, refusal, search, site } from '../state.ts'
+import { Card, closeCard, openCard, openServer } from './card.tsx'
+import { Figures } from './figures.tsx'
+import { Changes, Jobs, Routes } from './lists.tsx'
+import { TrafficMap } from './map.tsx'
+import { foundIn } from './pool.tsx'
+import { Timeline } from './timeline.tsx'
+import { Verdict } from './verdict.tsx'
+
+export function Page() {
+  if (refusal.value !== undefined) return <WithoutKey />
+  if (liveSite.value === undefined && contact.value === 'connecting') return null
+  const report = site.value
+  const mood = past.value ? 'past' : contact.value === 'live' ? 'live' : 'old'
+  return (
+    <div class={mood}>
+      <Top />
+      <main>
+        <Verdict />
+        {report && <Figures />}
+        {report && (
+          <div class={openServer.value ? 'body with-card' : 'body'}>
+            <TrafficMap site={report} />
+            {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}
+            <div class="below">
+              <Jobs jobs={report.jobs} />
+              <Changes changes={report.changes} />
+            </div>
+            <Routes routes={report.routes} />
+          </div>
+        )}
+      </main>
+      {liveSite.value && <Timeline />}
+    </div>
+  )
+}
+
+function WithoutKey() {
+  return (
+    <main class="verdict empty">
+      <h1>{headline.value.trouble}</h1>
+      <p>{headline.value.detail}</p>
+      <p>Run this on the balancer, and open the link that it prints:</p>
+      <pre>muster dashboard</pre>
+    </main>
+  )
+}
+
+function Top() {
+  const { name = 'Muster', colour, node, hears } = site.value ?? liveSite.value ?? {}
+  const isAll = hears?.alive === hears?.all
+  const hosts = isAll ? `all ${hears?.all}` : `${hears?.alive} of ${hears?.all}`
+  return (
+    <header class="top">
+      <svg class="flag" width="10" height="22" aria-hidden="true">
+        <rect width="10" height="22" rx="2" fill={colour ?? 'currentColor'} />
+      </svg>
+      <b>{name}</b>
+      <small class="seen">
+        {hears && `Seen from ${node}${hears.all > 1 ? `, which hears ${hosts} hosts` : ''}`}
+        {login.value?.role === 'viewer' && ' · read only'}
+      </small>
+      <Search />
+      <button type="button" class="tool theme" onClick={switchTheme}>
+        {isDark.value ? 'Light' : 'Dark'}
+      </button>
+    </header>
+  )
+}
+
+/** Filters all lists. Enter opens the first server that is found. Also owns the keys `/` and Esc. */
+function Search() {
+  const input = useRef<HTMLInputElement>(null)
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent) => {
+      if (event.key === 'Escape') {
+        if (openServer.value && event.target !== input.current) closeCard()
+        else search.value = ''
+      }
+      if (event.key !== '/' || (event.target as Element).matches('input:not([type=range])')) return
+      event.preventDefault()
+      input.current?.focus()
+    }
+    addEventListener('keydown', onKey)
+    return () => removeEventListener('keydown', onKey)
+  }, [])
+  const openFirst = (event: KeyboardEvent) => {
+    if (event.key !== 'Enter') return
+    const found = site.value?.pools.flatMap(foundIn) ?? []
+    const server = found.find(({ name }) => name === search.value.trim()) ?? found[0]
+    if (server) openCard(server.id)
+  }
+  return (
+    <input
+      ref={input}
+      class="tool find"
+      type="search"
+      placeholder="Find a server"
+      aria-label="Find a server, a host name or a change"
+      title="Key: /"
+      value={search.value}
+      onInput={event => (search.value = event.currentTarget.value)}
+      onKeyDown={openFirst}
+    />
+  )
+}

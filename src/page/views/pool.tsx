@@ -1,0 +1,124 @@
+import type { Figures, SitePool, SiteServer } from '../../api/index.ts'
+import { isFound, search, traffic } from '../state.ts'
+import { amount } from '../words.ts'
+import { openCard, openId } from './card.tsx'
+import { Mark, shapeOf } from './mark.tsx'
+
+/** A larger pool has a row for each server that needs a look, and a dot for each of the others. */
+const ROWS_MAX = 6
+
+export function Pool({ pool }: { pool: SitePool }) {
+  const found = foundIn(pool)
+  const unusual = [
+    ...found.filter(({ needsLook }) => needsLook),
+    ...found.filter(({ needsLook, state }) => !needsLook && state !== 'ready'),
+  ]
+  const rows = found.length > ROWS_MAX ? unusual.slice(0, ROWS_MAX) : found
+  const dots = found.filter(server => !rows.includes(server))
+  const ready = pool.servers.filter(({ state }) => state === 'ready').length
+  return (
+    <div class="pool">
+      <h2>
+        <span>{pool.name}</span>
+        <small>
+          {found.length > 0 ? `${ready} of ${pool.servers.length} in traffic` : 'no server'}
+        </small>
+      </h2>
+      {rows.map(server => (
+        <Row key={server.id} server={server} />
+      ))}
+      {dots.length > 0 && <Dots servers={dots} />}
+      {found.length === 0 && (
+        <p class="nothing">
+          To add a server, run this on its host: <code>muster init --join …</code>
+        </p>
+      )}
+    </div>
+  )
+}
+
+/** Returns the servers that fit the search. */
+export function foundIn({ name, servers }: SitePool): readonly SiteServer[] {
+  if (search.value === '') return servers
+  return servers.filter(server => isFound(name, server.name, server.address, server.note))
+}
+
+/** Adds up the traffic of servers. Undefined if none of them was measured. */
+export function figuresOf(ids: readonly string[]): Omit<Figures, 'waiting'> | undefined {
+  const all = ids.flatMap(id => traffic.value?.servers?.[id] ?? [])
+  if (all.length === 0) return undefined
+  const sum = (part: (one: Figures) => number) => all.reduce((total, one) => total + part(one), 0)
+  const timed = sum(one => (one.answerMs === undefined ? 0 : one.requests))
+  return {
+    requests: sum(one => one.requests),
+    failed: sum(one => one.failed),
+    answerMs: timed > 0 ? sum(one => (one.answerMs ?? 0) * one.requests) / timed : undefined,
+  }
+}
+
+function Row({ server }: { server: SiteServer }) {
+  const { id, name, note, state, needsLook } = server
+  return (
+    <button
+      type="button"
+      class={needsLook ? 'server look' : 'server'}
+      data-id={id}
+      aria-expanded={openId.value === id}
+      onClick={() => openCard(id)}
+    >
+      <Mark shape={shapeOf(server)} />
+      <b>{name}</b>
+      <small class="note">{note || (state === 'ready' ? '' : state)}</small>
+      <Numbers ids={[id]} showsZero={state === 'ready'} />
+    </button>
+  )
+}
+
+/** All dots are one stop for the Tab key. The arrow keys move between them. */
+function Dots({ servers }: { servers: readonly SiteServer[] }) {
+  const move = (event: KeyboardEvent) => {
+    const { nextElementSibling: next, previousElementSibling: previous } = event.target as Element
+    const target = { ArrowRight: next, ArrowLeft: previous }[event.key]
+    if (target instanceof HTMLElement) target.focus()
+  }
+  return (
+    <div class="dots">
+      <div role="toolbar" aria-label="Other servers" onKeyDown={move}>
+        {servers.map((server, index) => (
+          <button
+            key={server.id}
+            type="button"
+            class={server.needsLook ? 'look' : ''}
+            data-id={server.id}
+            tabIndex={index === 0 ? 0 : -1}
+            title={`${server.name} ${server.note}`.trim()}
+            aria-label={`${server.name} ${server.note}`.trim()}
+            aria-expanded={openId.value === server.id}
+            onClick={() => openCard(server.id)}
+          >
+            <Mark shape={shapeOf(server)} />
+          </button>
+        ))}
+      </div>
+      <Numbers ids={servers.map(({ id }) => id)} showsZero />
+    </div>
+  )
+}
+
+/** Only this part of a row is drawn again each second. */
+function Numbers({ ids, showsZero }: { ids: readonly string[]; showsZero: boolean }) {
+  const figures = figuresOf(ids)
+  if (figures === undefined || (figures.requests === 0 && !showsZero)) return null
+  return (
+    <span class="numbers">
+      {figures.failed > 0 && <small class="look">{amount(figures.failed)}/s fail</small>}
+      <span>
+        {amount(figures.requests)}
+        <small>/s</small>
+      </span>
+      <span>
+        {figures.answerMs !== undefined && [amount(figures.answerMs), <small key="unit"> ms</small>]}
+      </span>
+    </span>
+  )
+}

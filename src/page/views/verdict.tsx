@@ -1,0 +1,64 @@
+import type { SiteReport } from '../../api/index.ts'
+import { headline } from '../headline.ts'
+import { contact, nowMs, past, site } from '../state.ts'
+import { clock, sentence } from '../words.ts'
+import { openCard } from './card.tsx'
+import { Mark } from './mark.tsx'
+
+/** More problems than these are folded, so that the rest of the page stays in sight. */
+const PROBLEMS_SHOWN = 3
+
+export function Verdict() {
+  const { harm, trouble, users, detail } = headline.value
+  const halves = [<em key="trouble">{trouble}</em>, ' ', <span key="users">{users}</span>]
+  const isTrusted = past.value !== undefined || contact.value === 'live'
+  return (
+    <>
+      <section class={`verdict ${harm}`}>
+        {past.value?.site && (
+          <p class="then">At {clock(past.value.atMs, nowMs.peek())} this page said</p>
+        )}
+        <div aria-live="polite">
+          <h1>{harm === 'users' ? halves.reverse() : halves}</h1>
+        </div>
+        {detail && <p class="detail">{detail}</p>}
+      </section>
+      {site.value && isTrusted && <Problems site={site.value} />}
+    </>
+  )
+}
+
+/** Lists the problems that the headline is not about. */
+function Problems({ site: { problems, verdict } }: { site: SiteReport }) {
+  const said = `${verdict.trouble} ${verdict.detail}`.toLowerCase()
+  const items = problems
+    .filter(({ server }) => server === undefined || server !== verdict.server)
+    .filter(problem => !said.includes(problem.sentence.toLowerCase()))
+    .map(({ server, sentence: text }, index) => (
+      <li key={index}>
+        <Mark shape="look" />
+        {server === undefined ? (
+          <span>{sentence(text)}</span>
+        ) : (
+          <button type="button" onClick={() => openCard(server)}>
+            <span>{sentence(text)}</span>
+          </button>
+        )}
+      </li>
+    ))
+  if (items.length === 0) return null
+  return (
+    <section class="problems">
+      <h2>{verdict.harm === 'none' ? 'Needs a look' : 'Also needs a look'}</h2>
+      <div>
+        <ul>{items.slice(0, PROBLEMS_SHOWN)}</ul>
+        {items.length > PROBLEMS_SHOWN && (
+          <details>
+            <summary>{items.length - PROBLEMS_SHOWN} more</summary>
+            <ul>{items.slice(PROBLEMS_SHOWN)}</ul>
+          </details>
+        )}
+      </div>
+    </section>
+  )
+}

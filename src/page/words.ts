@@ -1,0 +1,51 @@
+/** Turns numbers and foreign texts into words for people. */
+
+export const DAY_MS = 86_400_000
+const CHARACTERS_MAX = 1_000
+
+/** Cuts a long text. Removes a terminal's colours, and characters that hide or turn other text. */
+export function printable(text: string): string {
+  const cut = text.length > CHARACTERS_MAX ? `${text.slice(0, CHARACTERS_MAX)}…` : text
+  return cut
+    .replace(/\p{Cc}\[[\d;]*m/gu, '')
+    .replace(/[\t\r\n]/g, ' ')
+    .replace(/[\p{Cc}\p{Bidi_Control}]/gu, '\ufffd')
+}
+
+/** Returns `14:02:11` in the browser's time zone, or `Dec 18` for a time long before `nowMs`. */
+export function clock(atMs: number, nowMs = atMs): string {
+  const date = new Date(atMs)
+  return nowMs - atMs > DAY_MS ? date.toDateString().slice(4, 10) : date.toTimeString().slice(0, 8)
+}
+
+/** Rounds a figure. Only nothing is `0`. */
+export function amount(value: number | undefined): string {
+  if (value === undefined) return '–'
+  if (value >= 10_000) return `${Math.round(value / 1000)}k`
+  return String(value > 0 && value < 1 ? Math.max(0.1, Number(value.toFixed(1))) : Math.round(value))
+}
+
+export function bytes(count: number): string {
+  const mib = count / 2 ** 20
+  return mib < 1000 ? `${Math.round(mib)} MiB` : `${(mib / 1024).toFixed(mib < 10_240 ? 1 : 0)} GiB`
+}
+
+export function percent(share: number): string {
+  return `${Math.round(share * 100)} %`
+}
+
+export function duration(ms: number): string {
+  if (ms < 1000) return `${Math.round(ms)} ms`
+  if (ms < 120_000) return `${Math.round(ms / 1000)} s`
+  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`
+  return ms < 2 * DAY_MS ? `${Math.round(ms / 3_600_000)} h` : `${Math.floor(ms / DAY_MS)} days`
+}
+
+export function sentence(text: string): string {
+  return /[.!?…]$|^$/.test(text) ? text : `${text}.`
+}
+
+/** Quotes a word for a shell, since people copy the commands. */
+export function quoted(word: string): string {
+  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+}
