@@ -32,6 +32,8 @@ import { historyOf } from './journal/journal-api.ts'
 import { startJournalWriter } from './journal/journal-writer.ts'
 import { startPeers } from './peers/peers.ts'
 import { type AgentLog, startRpc } from './rpc/rpc.ts'
+import { Deploys } from './services/deploys.ts'
+import { HostMeter } from './services/host-meter.ts'
 import { logsOf } from './services/logs.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
 import { HostServices, type StartupAbort, replaceOutdated, startServices } from './services/services.ts'
@@ -143,6 +145,8 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   }
   const configuring = new Configuring(config, configuringDeps)
   const drains = new OperatorDrains({ clock, serf })
+  const deploys = scope.use(new Deploys({ clock, log, journal }))
+  const hostMeter = new HostMeter({ clock, stateDir: state_dir, supervisor, containers })
   const agent = new Agent({
     node,
     configuring,
@@ -191,6 +195,8 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     ...drainCommands({ node, clock, log, drains, journal, balancer: balancing }),
     restart: async ({ service, user }) => services.restart(service, user),
     rollout: service => services.rollout(service),
+    deploys,
+    host: () => hostMeter.report(),
     sites: () => containers?.publishedSites(),
     certificates: () => certificates?.sharedState(),
     reject: async ({ service, user }) => services.reject(service, user),

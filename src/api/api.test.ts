@@ -58,6 +58,8 @@ function backend(calls: string[] = []): ApiBackend {
     logs: refuse,
     restart: refuse,
     rollout: refuse,
+    deploys: { report: () => ({}), stop: () => undefined },
+    host: refuse,
     sites: () => undefined,
     certificates: () => undefined,
     reject: refuse,

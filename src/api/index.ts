@@ -2,6 +2,7 @@
  * The agent's HTTP API, and a client for its unix socket. This module only defines requests
  * and answers: the agent passes an `ApiBackend` that provides the data.
  */
+export type * from './deploy.ts'
 export { apiRequest } from './drivers/client.ts'
 export { askPeer, type RingKeys, startPeerApi } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'

@@ -1,4 +1,5 @@
 import { hasCode, type Log, messageOf, MusterError, VERSION } from '../base/index.ts'
+import { parseDeployProgress } from './deploy.ts'
 import { NotFoundError, RefusedError } from './errors.ts'
 import { parseHistoryQuery, timeParam } from './history.ts'
 import { parseLogQuery } from './logs.ts'
@@ -37,6 +38,14 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
     },
   },
   '/v1/rollout': { GET: (backend, query) => backend.rollout(requiredParam(query, 'service')) },
+  '/v1/deploy': {
+    POST: (backend, query) => backend.deploys.report(parseDeployProgress(query)),
+    DELETE: (backend, query) => {
+      backend.deploys.stop(requiredParam(query, 'service'), textParam(query, 'user'))
+      return { stop: 'begun' }
+    },
+  },
+  '/v1/host': { GET: backend => backend.host() },
   // Other agents ask for this. Its form belongs to `agent/containers`.
   '/v1/sites': { GET: backend => ({ sites: backend.sites() }) },
   // Other balancers ask for this. Its form belongs to `acme`.
@@ -93,7 +102,7 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
  */
 const PEER_PATHS = new Set([
   ...['/v1/status', '/v1/version', '/v1/site', '/v1/logs', '/v1/sites', '/v1/certificates'],
-  ...['/v1/restart', '/v1/rollout', '/v1/reject'],
+  ...['/v1/restart', '/v1/rollout', '/v1/reject', '/v1/deploy', '/v1/host'],
 ])
 
 export function isForPeers(url: string): boolean {

@@ -190,6 +190,8 @@ export interface HostReport {
     readonly memoryBytes?: number | undefined
     /** Free space on the disk of its directory. */
     readonly diskFreeBytes?: number | undefined
+    /** True for a container that others have started. Muster has no log of it, and cannot restart it. */
+    readonly isDiscovered?: boolean
   }[]
 }
 

@@ -1,8 +1,9 @@
 /** The data of the API's requests and answers. Times are in ISO 8601. */
+import type { DeployCommands } from './deploy.ts'
 import type { ConfigurationCommands } from './plan.ts'
 import type { HistoryQuery, HistoryPage, HistoryPools } from './history.ts'
 import type { LogPage, LogQuery } from './logs.ts'
-import type { SiteBackend } from './site.ts'
+import type { HostReport, SiteBackend } from './site.ts'
 import type { WhyReport, FindingReport } from './why.ts'
 
 export interface AgentStatus {
@@ -260,6 +261,9 @@ export interface ApiBackend {
   restart(request: { readonly service: string; readonly user?: string | undefined }): Promise<void>
   /** @throws NotFoundError */
   rollout(service: string): Promise<RolloutReport>
+  readonly deploys: DeployCommands
+  /** Measures what this host and its services use. */
+  host(): Promise<HostReport>
   /** Routes and pools that the labels of this host's containers ask for. Undefined: not known yet. */
   sites(): unknown
   /** Certificates with their private keys, for other balancers. */

@@ -78,8 +78,10 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     usage: 'restart <service>',
     description: 'replace the running instance of a service, and wait until it takes traffic',
     options: [
+      option('--on <HOST>', 'on another host of the ring'),
       option('--everywhere', 'on all hosts that run the service, one after the other'),
       option('--at-once <COUNT>', 'with --everywhere: this many hosts at a time, after the first'),
+      option('--stop', 'stop a running --everywhere: the current host finishes, and no other begins'),
       option('--no-wait', 'do not wait'),
     ],
     notes:
@@ -87,7 +89,11 @@ export const API_COMMANDS: readonly AgentCommand[] = [
       'anyway, run the command again.\n\n' +
       'With --everywhere, the first host that does not get ready ends the restart, and the others keep ' +
       'the old version.\n\nExit status 0: all are ready. 1: one is not.',
-    examples: ['muster restart web', 'muster restart web --everywhere'],
+    examples: [
+      'muster restart web',
+      'muster restart web --on web-2',
+      'muster restart web --everywhere',
+    ],
     connection: 'api',
     run: async (options, [service = '']) =>
       (await import('./restart.ts')).runRestart(options as RestartOptions, service),

@@ -2,6 +2,7 @@ import { userInfo } from 'node:os'
 import { apiRequest, NotFoundError, type ServiceReport, type TrafficReport } from '../api/index.ts'
 import { messageOf, sleep, systemClock } from '../base/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
+import { balancersAmong, DeployReporter } from './deploy-reporter.ts'
 import { joinNames } from './drain-text.ts'
 import { EXIT } from './exit.ts'
 import { formatOf, interruptSignal, printJson, printMessage } from './output.ts'
@@ -34,7 +35,7 @@ interface LostHost {
 /**
  * Restarts a service on all hosts that run it: first on one, then on `atOnce` at a time. If a host
  * does not get ready, crashes soon after, or answers many more errors than the others, the remaining
- * hosts keep their version.
+ * hosts keep their version. So they do if somebody stops the deploy on a balancer.
  */
 export async function restartEverywhere(
   options: ApiOptions,
@@ -43,17 +44,26 @@ export async function restartEverywhere(
 ): Promise<void> {
   const target = { socket: socketOf(options), service }
   const signal = interruptSignal()
-  let { hosts, lost, pools } = await hostsWith(target).catch((failure: unknown) => {
+  const found = await hostsWith(target).catch((failure: unknown) => {
     printMessage(`nothing was restarted. To do it host by host: muster restart ${printable(service)}`)
     throw failure
   })
+  let { hosts, lost, pools } = found
+  using reporter = new DeployReporter(target.socket, service, found.balancers)
   printMessage(`restarting ${printable(service)} on ${joinNames(hosts)}`)
   const outcomes = new Map<string, RolloutOutcome>()
   let isProved: boolean = false
   const unchanged = () => hosts.filter(node => !outcomes.has(node))
+  const counts = () => ({
+    done: [...outcomes.values()].filter(({ state }) => state === 'done').length,
+    total: outcomes.size + unchanged().length,
+  })
   while (unchanged().length > 0) {
     // One host proves the new version. A drained one cannot, because it gets no requests.
     const group = unchanged().slice(0, isProved ? atOnce : 1)
+    const now = group.length > 3 ? `${group.length} hosts` : joinNames(group)
+    await reporter.report({ ...counts(), now })
+    if (signal.aborted || reporter.stoppedBy !== undefined) break
     const results = await Promise.all(group.map(node => restartOn(target, node, signal)))
     for (const [index, node] of group.entries()) {
       const outcome = results[index] as RolloutOutcome
@@ -70,22 +80,30 @@ export async function restartEverywhere(
     if (unchanged().length === 0)
       ({ hosts, lost, pools } = await hostsWith(target).catch(() => ({ hosts, lost, pools })))
   }
+  const isComplete = [...outcomes.values()].every(({ state }) => state === 'done')
+  const othersHaveNewVersion = isComplete && unchanged().length === 0
+  const { stoppedBy } = reporter
+  const earlyEnd = signal.aborted ? 'interrupted' : isComplete ? 'stopped' : 'failed'
+  await reporter.report({ ...counts(), now: '', end: othersHaveNewVersion ? 'done' : earlyEnd })
   if (formatOf(options) === 'json')
     printJson({
       hosts: [...outcomes].map(([node, outcome]) => ({ node, ...outcome })),
       unchanged: unchanged(),
+      stoppedBy,
     })
   if (signal.aborted) printMessage(interruptedText(outcomes))
+  if (stoppedBy !== undefined)
+    printMessage(
+      `stopped by ${printable(stoppedBy)}${othersHaveNewVersion ? ', but the last host had begun' : ''}`,
+    )
   if (unchanged().length > 0)
     printMessage(`not restarted, so the old version still runs there: ${joinNames(unchanged())}`)
-  const isComplete = [...outcomes.values()].every(({ state }) => state === 'done')
   if (!isComplete && !signal.aborted) {
     await warnIfPoolIsEmpty(target.socket, pools)
     printMessage(
       `to go back: put the old version in place on all hosts, then muster restart ${printable(service)} --everywhere`,
     )
   }
-  const othersHaveNewVersion = isComplete && unchanged().length === 0
   for (const host of lost) printMessage(await keepOut(target, host, othersHaveNewVersion))
   if (!othersHaveNewVersion) process.exitCode = EXIT.failed
 }
@@ -100,6 +118,7 @@ async function hostsWith({ socket, service }: Target): Promise<{
   readonly lost: readonly LostHost[]
   /** The pools of the service, usually one. */
   readonly pools: readonly string[]
+  readonly balancers: readonly string[]
 }> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const alive = members.filter(({ status }) => status === 'alive')
@@ -130,7 +149,7 @@ async function hostsWith({ socket, service }: Target): Promise<{
       const isServing = serving.some(id => id?.startsWith(`${pool}/${node}:`))
       return pool === undefined ? [] : [{ node, pool, isServing }]
     })
-  if (hosts.length > 0) return { hosts: hosts.sort(), lost, pools }
+  if (hosts.length > 0) return { hosts: hosts.sort(), lost, pools, balancers: balancersAmong(members) }
   const known = new Set(found.flatMap(({ services }) => services.map(one => one.name)))
   throw new NotFoundError(
     `no host has a service ${service}; services in the cluster: ${joinNames([...known]) || 'none'}`,

@@ -1,6 +1,7 @@
 import { userInfo } from 'node:os'
 import { apiRequest } from '../api/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
+import { stopDeploy } from './deploy-reporter.ts'
 import { findingsIn } from './doctor.ts'
 import { EXIT } from './exit.ts'
 import { formatOf, interruptSignal, printJson, printMessage, report } from './output.ts'
@@ -11,13 +12,19 @@ import { toInteger } from './to-integer.ts'
 import { UsageError } from './usage-error.ts'
 
 export interface RestartOptions extends ApiOptions {
+  readonly on?: string
   readonly everywhere?: boolean
+  readonly stop?: boolean
   readonly atOnce?: string
   readonly wait: boolean
 }
 
-/** Replaces the running instances of a service, here or on all hosts that run it. */
+/** Replaces the running instances of a service, here, on another host, or on all hosts that run it. */
 export async function runRestart(options: RestartOptions, service: string): Promise<void> {
+  if ([options.on, options.everywhere, options.stop].filter(one => one !== undefined).length > 1)
+    throw new UsageError('give only one of --on, --everywhere and --stop')
+  // An unset shell variable must not restart this host's instance.
+  if (options.on === '') throw new UsageError('--on: the name of the host is empty')
   if (options.atOnce !== undefined && options.everywhere !== true)
     throw new UsageError('--at-once is for --everywhere')
   if (options.everywhere === true) {
@@ -26,10 +33,16 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     return await restartEverywhere(options, service, atOnce)
   }
   const socket = socketOf(options)
-  await apiRequest(socket, 'POST /v1/restart', { service, user: userInfo().username })
+  if (options.stop === true) {
+    await stopDeploy(socket, service)
+    const sentence = `the deploy of ${printable(service)} stops: the current host finishes, and no other begins`
+    return report(options, sentence, { service })
+  }
+  const host = options.on === undefined ? {} : { node: options.on }
+  await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userInfo().username })
   if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })
-  if (await waitAndReport(options, [service])) return
-  const { services } = await apiRequest(socket, 'GET /v1/status')
+  if (await waitAndReport(options, [service], host)) return
+  const { services } = await apiRequest(socket, 'GET /v1/status', host).catch(() => ({ services: [] }))
   await warnIfPoolIsEmpty(
     socket,
     services.filter(({ name }) => name === service).flatMap(({ pool }) => pool ?? []),
@@ -38,19 +51,22 @@ export async function runRestart(options: RestartOptions, service: string): Prom
 
 /**
  * Waits for each service. The exit status is 1 if one does not get ready.
+ * @param host default: this one
  * @returns true if all are ready
  */
 export async function waitAndReport(
   options: ApiOptions,
   services: readonly string[],
+  host: { readonly node?: string } = {},
 ): Promise<boolean> {
   const signal = interruptSignal()
   const outcomes: RolloutOutcome[] = []
   for (const service of services) {
-    const outcome = await waitForRollout({ socket: socketOf(options), service }, signal)
+    const outcome = await waitForRollout({ ...host, socket: socketOf(options), service }, signal)
     outcomes.push(outcome)
     if (signal.aborted) break
-    if (formatOf(options) === 'text') printMessage(outcomeText(printable(service), outcome))
+    if (formatOf(options) === 'text')
+      printMessage(outcomeText(printable(host.node ?? service), outcome))
   }
   if (formatOf(options) === 'json') printJson({ services: outcomes })
   if (signal.aborted) printMessage('interrupted; the restart goes on: muster status shows it')
@@ -70,7 +86,7 @@ export async function warnIfPoolIsEmpty(socket: string, pools: readonly string[]
   )
 }
 
-/** @param name the service, or its host if the command is about several hosts */
+/** @param name the service, or its host if the command is about other hosts */
 export function outcomeText(name: string, outcome: RolloutOutcome): string {
   const { state, sentence, why, output, service } = outcome
   if (state === 'done') return `${name}: ${printable(sentence)}`

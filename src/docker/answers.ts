@@ -12,6 +12,7 @@ export const Created = z.object({ Id })
 export const ListedContainer = z.object({
   Id,
   Names: z.array(z.string()).nullish(),
+  Image: z.string().optional(),
   State: z.string(),
   /** For example `Up 2 seconds (health: starting)`. */
   Status: z.string(),

@@ -8,6 +8,7 @@ import { docker } from './engine.ts'
 import { IMAGE } from '../../lab/tier/docker-engine.ts'
 import { eventually } from '../../lab/tier/parts.ts'
 import { Tier, type TierAgent, untilReady } from '../../lab/tier/tier.ts'
+import { apiRequest } from '../../src/api/index.ts'
 
 /** Starts a site as its owner would. Its page is its name. */
 function run(name: string, options: string): void {
@@ -48,6 +49,9 @@ test('a container gets requests as its labels say, until it stops', async () => 
   expect((await balancer.status()).warnings).toEqual([
     'container published: muster.prot: is not known; did you mean "muster.port"?',
   ])
+  expect((await apiRequest(balancer.socket, 'GET /v1/host')).services).toContainEqual(
+    expect.objectContaining({ name: 'inside', pool: 'web', version: IMAGE, isDiscovered: true }),
+  )
   docker.docker('pause inside')
   docker.docker('rename inside renamed')
   await eventually(

@@ -17,6 +17,7 @@ import {
   verdictOn,
   WEBAPP,
 } from '../../lab/tier/tier.ts'
+import { apiRequest } from '../../src/api/index.ts'
 
 /** `npm run test:deploys` does 20. */
 const REPLACEMENTS = process.env['DEPLOYS'] === undefined ? 1 : 20
@@ -60,6 +61,9 @@ test('the only container of a site loses no request when it is replaced, or when
   await using load = loadOn(tier, { rates: { post: 50 } })
   await tier.ask(web, 'restart', 'web')
   const before = await eventually(containers, ids => ids.length === 1)
+
+  const { services } = await apiRequest(web.socket, 'GET /v1/host')
+  expect(services).toContainEqual(expect.objectContaining({ name: 'web', version: IMAGE }))
 
   await tier.ask(web, 'handover')
   await web.part.exited

@@ -71,6 +71,7 @@ interface Host {
 interface FoundContainer {
   readonly id: string
   readonly name: string
+  readonly image: string | undefined
   readonly isRunning: boolean
   readonly isPaused: boolean
   /** Also known while the container is stopped. */
@@ -129,6 +130,22 @@ export class Discovery {
   /** Returns the servers that are ready. */
   #servers(): ContainerServer[] {
     return this.#found.filter(({ id }) => this.#ready.has(id)).flatMap(({ servers }) => servers)
+  }
+
+  /** Returns the servers of all running containers, as services for `GET /v1/host`. */
+  running() {
+    return this.#found
+      .filter(({ isRunning }) => isRunning)
+      .flatMap(({ id: containerId, name, image: version, servers }) =>
+        servers.map(({ pool, hostPort: port }) => ({
+          name,
+          pool,
+          port,
+          version,
+          containerId,
+          isDiscovered: true,
+        })),
+      )
   }
 
   /** Returns the ready servers that all hosts reach, for the tags of this node. */
@@ -305,7 +322,8 @@ export class Discovery {
       const isStarting = /health: starting/.test(one.Status)
       const servers = reading.servers.flatMap(server => this.#locate(server, name, one) ?? [])
       const isRunning = one.State === 'running' && !isStarting
-      found.push({ id: one.Id, name, isRunning, isPaused: one.State === 'paused', ...known, servers })
+      const isPaused = one.State === 'paused'
+      found.push({ id: one.Id, name, image: one.Image, isRunning, isPaused, ...known, servers })
     }
     this.#known = all
     return found

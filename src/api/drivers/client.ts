@@ -3,7 +3,7 @@ import { AgentUnreachableError, ApiResponseError, NotFoundError, RefusedError } 
 import type { HistoryPage, HistoryPools } from '../history.ts'
 import type { LogPage } from '../logs.ts'
 import type { ApplyReport, GenerationReport, PlanReport } from '../plan.ts'
-import type { SiteMoment, TrafficHistory, Verdict } from '../site.ts'
+import type { HostReport, SiteMoment, TrafficHistory, Verdict } from '../site.ts'
 import type {
   AgentStatus,
   DrainList,
@@ -31,6 +31,12 @@ export interface ApiResponses {
   'POST /v1/restart': { readonly restart: 'begun' }
   /** Parameters: `service`, `node`. */
   'GET /v1/rollout': RolloutReport
+  /** Parameters: the fields of `DeployProgress`, `node`. */
+  'POST /v1/deploy': { readonly stoppedBy?: string | undefined }
+  /** Parameters: `service`, `user`, `node`. */
+  'DELETE /v1/deploy': { readonly stop: 'begun' }
+  /** Parameter: `node`. */
+  'GET /v1/host': HostReport
   /** Parameters: `service`, `user`, `node`. */
   'POST /v1/reject': { readonly drain: 'begun' }
   /**

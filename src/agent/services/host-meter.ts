@@ -1,0 +1,121 @@
+import type { HostReport } from '../../api/index.ts'
+import { type Clock, groupBy, sleep } from '../../base/index.ts'
+import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
+import type { Discovery } from '../containers/discovery.ts'
+import {
+  directoryOf,
+  memoryBytesOf,
+  type ProcessUsage,
+  readCpu,
+  readDisk,
+  readMemory,
+  readProcesses,
+} from '../drivers/usage.ts'
+
+type ServiceUsage = HostReport['services'][number]
+
+interface HostMeterDeps {
+  readonly clock: Clock
+  readonly stateDir: string
+  readonly supervisor: Pick<Supervisor, 'services'>
+  readonly containers?: Pick<Discovery, 'running'> | undefined
+}
+
+/** A service, with its main process or its container. It has neither while it does not run. */
+interface Subject extends ServiceUsage {
+  readonly pid?: number | undefined
+  readonly containerId?: string | undefined
+}
+
+interface Sample {
+  readonly atMs: number
+  readonly cpu: ReturnType<typeof readCpu>
+  readonly processes: readonly ProcessUsage[]
+}
+
+/** All who ask within this time get the same report, because one report reads all of /proc. */
+const SHARED_MS = 1_000
+/** The use of the processor is the difference of two samples. An older one does not tell about now. */
+const SAMPLE_AGE_MS_MAX = 15_000
+const SECOND_SAMPLE_MS = 300
+
+/** Measures what this host and its services use. Does nothing while nobody asks. */
+export class HostMeter {
+  readonly #deps: HostMeterDeps
+  #last: Sample | undefined
+  #report: Promise<HostReport> | undefined
+  #sharedUntilMs = 0
+
+  constructor(deps: HostMeterDeps) {
+    this.#deps = deps
+  }
+
+  report(): Promise<HostReport> {
+    const { clock } = this.#deps
+    if (this.#report !== undefined && clock.nowMs() < this.#sharedUntilMs) return this.#report
+    this.#sharedUntilMs = Number.POSITIVE_INFINITY // a disk that hangs blocks only one thread
+    this.#report = this.#measure().finally(() => {
+      this.#sharedUntilMs = clock.nowMs() + SHARED_MS
+    })
+    return this.#report
+  }
+
+  async #measure(): Promise<HostReport> {
+    const { clock, stateDir, supervisor, containers } = this.#deps
+    const subjects = [...supervisor.services().map(subjectOf), ...(containers?.running() ?? [])]
+    let before = this.#last
+    if (before === undefined || clock.nowMs() - before.atMs > SAMPLE_AGE_MS_MAX) {
+      before = await this.#sample(subjects)
+      await sleep(clock, SECOND_SAMPLE_MS)
+    }
+    const now = await this.#sample(subjects)
+    this.#last = now
+    const services: ServiceUsage[] = []
+    for (const subject of subjects) services.push(await usageOf(subject, before, now))
+    const cores = (now.cpu.usedMs - before.cpu.usedMs) / (now.atMs - before.atMs)
+    const cpu = Math.max(0, Math.min(1, cores / now.cpu.cores))
+    const disk = (await readDisk(stateDir)) ?? { freeBytes: 0, totalBytes: 0 }
+    return { cpu, memory: readMemory(), disk, services }
+  }
+
+  async #sample(subjects: readonly Subject[]): Promise<Sample> {
+    const processes = await readProcesses(subjects.some(one => one.containerId !== undefined))
+    return { atMs: this.#deps.clock.nowMs(), cpu: readCpu(), processes }
+  }
+}
+
+function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
+  const known = { name, pool: spec.pool, port: spec.port }
+  // An agent in a container may see another process under the pid of a service's container.
+  if (spec.image !== undefined) return { ...known, version: spec.image, containerId: instance?.id }
+  const directory = pid === undefined ? undefined : directoryOf(pid)
+  const isInherited = spec.cwd === undefined && directory === directoryOf('self')
+  return { ...known, pid, version: isInherited ? undefined : directory }
+}
+
+async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<ServiceUsage> {
+  const { pid: _pid, containerId: _id, ...known } = subject
+  const processes = processesOf(subject, now)
+  const [first] = processes
+  if (first === undefined) return known
+  const usedMs = cpuMsOf(processes) - cpuMsOf(processesOf(subject, before))
+  return {
+    ...known,
+    cpu: Math.max(0, usedMs / (now.atMs - before.atMs)),
+    memoryBytes: memoryBytesOf(processes.map(({ pid }) => pid)),
+    diskFreeBytes: (await readDisk(`/proc/${first.pid}/cwd`))?.freeBytes,
+  }
+}
+
+/** Returns the processes of a container, or those of a service's session with all their children. */
+function processesOf({ pid, containerId }: Subject, { processes }: Sample): ProcessUsage[] {
+  if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
+  const children = groupBy(processes, ({ parent }) => parent)
+  const found = new Set(processes.filter(one => one.pid === pid || one.session === pid))
+  for (const one of found) for (const child of children.get(one.pid) ?? []) found.add(child)
+  return [...found]
+}
+
+function cpuMsOf(processes: readonly ProcessUsage[]): number {
+  return processes.reduce((sum, { cpuMs }) => sum + cpuMs, 0)
+}
