@@ -1,0 +1,49 @@
+/** Debian's Chromium, for tests and pictures of the dashboard. */
+import axe from 'axe-core'
+import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
+import { BROKEN_MS, part } from './parts.ts'
+
+export type { Browser, Page }
+
+export const WIDE = { viewport: { width: 1440, height: 900 } }
+export const PHONE = { viewport: { width: 375, height: 740 }, hasTouch: true }
+
+/** Starts Chromium. That takes seconds, so one browser serves all tests of a file. `close()` ends it. */
+export function startBrowser(): Promise<Browser> {
+  return chromium.launch({
+    executablePath: part('chromium'),
+    args: ['--disable-gpu'],
+    timeout: BROKEN_MS,
+  })
+}
+
+/**
+ * Opens a link in a window with a storage of its own, and waits for the headline.
+ * @returns the page. `await using` closes it.
+ */
+export async function openPage(
+  browser: Browser,
+  link: string,
+  options: BrowserContextOptions = {},
+): Promise<Page> {
+  const page = await browser.newPage({ ...WIDE, ...options })
+  page.setDefaultTimeout(BROKEN_MS)
+  await page.goto(link)
+  await page.locator('h1').waitFor()
+  return page
+}
+
+export async function headlineOn(page: Page): Promise<string> {
+  return ((await page.locator('h1').textContent()) ?? '').trim()
+}
+
+/** Checks the page with all usual rules of axe-core. @returns one line for each finding */
+export async function axeFindings(page: Page): Promise<string[]> {
+  if (!(await page.evaluate('"axe" in window'))) await page.evaluate(axe.source)
+  const violations = await page.evaluate<axe.Result[]>(
+    'axe.run({ resultTypes: ["violations"] }).then(results => results.violations)',
+  )
+  return violations.flatMap(({ id, nodes }) =>
+    nodes.map(({ target, failureSummary }) => `${id} at ${target.join(' ')}: ${failureSummary}`),
+  )
+}
