@@ -7,6 +7,7 @@ import { connect } from 'node:tls'
 import { X509CertificateGenerator } from '@peculiar/x509'
 import { describe, expect, test } from 'vitest'
 import { TestAuthority } from '../lab/tier/authority.ts'
+import { keyFor, send } from '../lab/tier/keys.ts'
 import { get } from '../lab/tier/get.ts'
 import { eventually } from '../lab/tier/parts.ts'
 import {
@@ -201,12 +202,14 @@ test('only an agent with the ring key gets a private key', async () => {
   await expect(tier.exec('curl', '-sSk', `https://${tier.ip(1)}:7947/v1/certificates`)).rejects.toThrow(
     'exit code 35',
   )
-  for (const path of ['certificates', 'certificates?a', 'status?node=lb-2', 'status?%6eode=lb-2'])
-    expect((await get(`http://${tier.ip(1)}:7374/v1/${path}`)).status).toBe(403)
+  const api = `http://${tier.ip(1)}:7374`
+  const key = await keyFor(balancer, api)
+  for (const path of ['certificates', 'certificates?a', 'plan', 'generations'])
+    expect((await send(`${api}/v1/${path}`, { key })).status).toBe(403)
   const keyLine =
     /PRIVATE KEY-----\n(.*)/.exec(readFileSync(join(directory, `${NAME}.pem`), 'utf8'))?.[1] ?? ''
-  for (const path of ['status', 'why', 'history', 'plan', 'events?since=0', 'members', 'generations'])
-    expect(await get(`http://${tier.ip(1)}:7374/v1/${path}`)).toMatchObject({
+  for (const path of ['status', 'why', 'history', 'events?since=0', 'members'])
+    expect(await send(`${api}/v1/${path}`, { key })).toMatchObject({
       status: 200,
       body: expect.not.stringContaining(keyLine.slice(-16)),
     })

@@ -294,6 +294,7 @@ export interface MusterConfig {
   readonly docker?: object
   readonly acme?: object
   readonly api?: object
+  readonly dashboard?: object
   readonly event_handlers?: readonly string[]
   readonly stop_timeout?: string
 }

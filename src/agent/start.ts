@@ -16,6 +16,7 @@ import { Generations } from './configuring/generations.ts'
 import { startWatching } from './configuring/watching.ts'
 import { startDiscovery } from './containers/discovery.ts'
 import { Sites, sitesTag } from './containers/sites.ts'
+import { Dashboard } from './dashboard.ts'
 import { drainCommands } from './draining/commands.ts'
 import { OperatorDrains } from './draining/operator-drains.ts'
 import { lockRunDir } from './drivers/run-dir-lock.ts'
@@ -73,8 +74,9 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   const journalWriter = await startJournalWriter(loaded, deps, scope)
   const { journal } = journalWriter
   let apiBackend: ApiBackend | undefined // until it is set, the API answers that the agent is starting
-  const apiConfig = { socketPath: loaded.api.socket, listen: loaded.api.listen }
-  scope.use(await startApi(apiConfig, { log: componentLog(log, 'api'), backend: () => apiBackend }))
+  const apiDeps = { clock, journal, log: componentLog(log, 'api'), backend: () => apiBackend }
+  scope.use(await startApi({ socketPath: loaded.api.socket }, apiDeps))
+  const dashboard = await Dashboard.start(loaded, apiDeps, scope)
   await checkBalancing(loaded, { clock, log: componentLog(log, 'balancer') })
 
   // Start the services before gossip, so that the node's first message lists the ready ones.
@@ -106,6 +108,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     settings && (await startCertificates(config, settings.settings, certificatesDeps, scope))
   const balancerDeps = { ...deps, serf, supervisor, journalWriter, containers, sites }
   const balancing = settings && (await startBalancing(config, settings, balancerDeps, scope, signal))
+  if (balancing !== undefined) await dashboard.listenForHaproxy()
   // Not while a rollback is in force, because `record` would end it.
   if (balancer && !generations.rolledBackTo) await generations.record(balancer, 'start')
 
@@ -192,6 +195,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     node,
     askNode,
     configuring,
+    keys: dashboard.commands(serf, balancing),
     ...drainCommands({ node, clock, log, drains, journal, balancer: balancing }),
     restart: async ({ service, user }) => services.restart(service, user),
     rollout: service => services.rollout(service),

@@ -1,7 +1,5 @@
-import { once } from 'node:events'
 import { mkdtempSync, rmSync, statSync } from 'node:fs'
 import { request } from 'node:http'
-import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
@@ -55,6 +53,7 @@ function backend(calls: string[] = []): ApiBackend {
   return {
     node: 'lb',
     askNode: refuse,
+    keys: { add: refuse, list: () => [], revoke: refuse },
     logs: refuse,
     restart: refuse,
     rollout: refuse,
@@ -253,57 +252,6 @@ test('while the agent starts, it already owns the socket and says that it is sta
   routes = backend()
   expect(await apiRequest(socketPath, 'GET /v1/status')).toEqual(STATUS)
 })
-
-test('over TCP, everybody can read, nobody can change anything, and a page with a foreign host name gets no answer', async () => {
-  const calls: string[] = []
-  const listen = { ip: '127.0.0.1', port: await freePort() }
-  await using _api = await startApi(
-    { socketPath, listen },
-    { log: silentLog, backend: () => backend(calls) },
-  )
-  const ask = (method: string, path: string, headers: Record<string, string> = {}) =>
-    new Promise<number | undefined>((resolve, reject) => {
-      const sent = request(
-        { host: listen.ip, port: listen.port, method, path, headers, agent: false },
-        response => {
-          response.resume()
-          resolve(response.statusCode)
-        },
-      )
-      sent.on('error', reject).end()
-    })
-  expect(await ask('GET', '/v1/status')).toBe(200)
-  expect(await ask('GET', '/v1/status', { host: `localhost:${listen.port}` })).toBe(200)
-  expect(await ask('GET', '/v1/status', { host: 'rebound.example.org' })).toBe(403)
-  expect(await ask('POST', '/v1/handover', { origin: 'http://example.org' })).toBe(403)
-  expect(await ask('POST', '/v1/handover')).toBe(403)
-  expect(calls).toEqual([])
-})
-
-test('if the TCP address is in use, the error names the setting, and the unix socket is released', async () => {
-  const taken = createServer().listen(0, '127.0.0.1')
-  await once(taken, 'listening')
-  const listen = { ip: '127.0.0.1', port: (taken.address() as AddressInfo).port }
-  const errors: unknown[] = []
-  const log = { ...silentLog, error: (fields: unknown) => void errors.push(fields) }
-  const started = startApi({ socketPath, listen }, { log, backend: () => backend() })
-  await expect(started).rejects.toThrow(
-    new RegExp(
-      `^api.listen: cannot listen on 127.0.0.1:${listen.port}: .* \\(pid ${process.pid}\\) uses it`,
-    ),
-  )
-  taken.close()
-  expect(errors).toEqual([]) // whoever catches it says it
-  await expect(apiRequest(socketPath, 'GET /v1/version')).rejects.toThrow(AgentUnreachableError)
-})
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  await new Promise(resolve => server.close(resolve))
-  return port
-}
 
 test('a user who may not use the socket gets the error `permission denied`', () => {
   const cause = Object.assign(new Error('connect EACCES'), { code: 'EACCES' })

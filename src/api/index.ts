@@ -3,10 +3,20 @@
  * and answers: the agent passes an `ApiBackend` that provides the data.
  */
 export type * from './deploy.ts'
+export type * from './access.ts'
+export type { AuditRecord } from './audit.ts'
 export { apiRequest } from './drivers/client.ts'
+export { KeyedApi } from './drivers/keyed-api.ts'
+export { Keys } from './drivers/keys.ts'
 export { askPeer, type RingKeys, startPeerApi } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'
-export { AgentUnreachableError, ApiResponseError, NotFoundError, RefusedError } from './errors.ts'
+export {
+  AgentUnreachableError,
+  ApiListenError,
+  ApiResponseError,
+  NotFoundError,
+  RefusedError,
+} from './errors.ts'
 export { HISTORY_KINDS } from './history.ts'
 export type * from './history.ts'
 export type * from './logs.ts'

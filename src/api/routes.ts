@@ -1,8 +1,10 @@
 import { hasCode, type Log, messageOf, MusterError, VERSION } from '../base/index.ts'
 import { parseDeployProgress } from './deploy.ts'
+import { ROLES } from './access.ts'
 import { NotFoundError, RefusedError } from './errors.ts'
 import { parseHistoryQuery, timeParam } from './history.ts'
 import { parseLogQuery } from './logs.ts'
+import { metricsText } from './metrics.ts'
 import { filterParam, numberParam, QueryError, reasonParam, subjectParam, textParam } from './query.ts'
 import type { SiteBackend } from './site.ts'
 import type { ApiBackend } from './status.ts'
@@ -14,6 +16,8 @@ export interface ApiResponse {
 
 type Route = (backend: ApiBackend, query: URLSearchParams) => unknown
 
+export const STARTING = 'the agent is starting; ask again in a moment'
+const USER_CHARACTERS_MAX = 64
 const EVENTS_WAIT_MS_MAX = 30_000
 /** 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
 const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
@@ -23,6 +27,16 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
   '/v1/harm': { GET: async backend => ({ verdict: (await siteOf(backend).moment()).site.verdict }) },
   '/v1/site': { GET: (backend, query) => siteOf(backend).moment(timeParam(query, 'at')) },
   '/v1/traffic': { GET: backend => siteOf(backend).traffic() },
+  '/metrics': {
+    GET: async backend => metricsText(await siteOf(backend).moment(), siteOf(backend).traffic()),
+  },
+  '/v1/keys': {
+    GET: backend => ({ keys: backend.keys.list() }),
+    POST: (backend, query) => backend.keys.add(roleParam(query), userParam(query)),
+    DELETE: async (backend, query) => ({
+      keys: await backend.keys.revoke(requiredParam(query, 'which'), userParam(query)),
+    }),
+  },
   '/v1/members': { GET: async backend => ({ members: await backend.members() }) },
   '/v1/version': { GET: () => ({ version: VERSION }) },
   '/v1/events': {
@@ -131,7 +145,7 @@ export async function respond(
   const route = Object.hasOwn(methods, method) ? methods[method] : undefined
   if (route === undefined)
     return errorResponse(405, `${path} accepts only ${Object.keys(methods).join(', ')}`)
-  if (backend === undefined) return errorResponse(503, 'the agent is starting; ask again in a moment')
+  if (backend === undefined) return errorResponse(503, STARTING)
   try {
     const params = new URLSearchParams(query)
     const node = textParam(params, 'node')
@@ -162,6 +176,16 @@ function requiredParam(query: URLSearchParams, name: string): string {
   const value = textParam(query, name)
   if (value === undefined) throw new QueryError(`${name}: the parameter is missing`)
   return value
+}
+
+function roleParam(query: URLSearchParams) {
+  const role = ROLES.find(name => name === query.get('role'))
+  if (role === undefined) throw new QueryError(`role: takes ${ROLES.join(', ')}`)
+  return role
+}
+
+function userParam(query: URLSearchParams): string {
+  return requiredParam(query, 'user').replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
 }
 
 function targetParams(query: URLSearchParams) {

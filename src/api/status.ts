@@ -1,5 +1,6 @@
 /** The data of the API's requests and answers. Times are in ISO 8601. */
 import type { DeployCommands } from './deploy.ts'
+import type { KeyCommands } from './access.ts'
 import type { ConfigurationCommands } from './plan.ts'
 import type { HistoryQuery, HistoryPage, HistoryPools } from './history.ts'
 import type { LogPage, LogQuery } from './logs.ts'
@@ -234,6 +235,7 @@ export interface ApiBackend {
     request: { readonly method: string; readonly path: string },
   ): Promise<{ readonly status: number; readonly body: unknown }>
   readonly configuring: ConfigurationCommands
+  readonly keys: KeyCommands
   /**
    * Waits for events.
    * @param since returns events after this index; undefined: only new events

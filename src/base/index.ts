@@ -38,7 +38,7 @@ export {
   syncDirectory,
   writeFileAtomic,
 } from './drivers/atomic-file.ts'
-export { isMainOfContainer, uniqueHostName } from './drivers/container.ts'
+export { isMainOfContainer, isRoot, uniqueHostName } from './drivers/container.ts'
 export { readRegularFile } from './drivers/regular-file.ts'
 export {
   freePort,

@@ -52,6 +52,19 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     run: async options => (await import('./status.ts')).runStatus(options),
   },
   {
+    usage: 'dashboard',
+    description: 'print a link to the page of this balancer; it works once',
+    options: [
+      option('--view', 'a link for a screen that may only read, for 30 days'),
+      option('--metrics', 'a lasting key for Prometheus, with the lines for prometheus.yml'),
+      option('--list', 'list the keys of this host'),
+      option('--revoke <WHICH>', 'end the key with this id, the keys of this user, or all'),
+    ],
+    examples: ['muster dashboard', 'muster dashboard --revoke anna'],
+    connection: 'api',
+    run: async options => (await import('./dashboard.ts')).runDashboard(options),
+  },
+  {
     usage: 'drain [server]',
     description: 'take a server out of traffic on every balancer, and wait for its open requests',
     options: [

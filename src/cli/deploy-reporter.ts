@@ -1,8 +1,8 @@
 /** Connects a deploy with the balancers, where people see it and can stop it. */
 import { randomUUID } from 'node:crypto'
-import { userInfo } from 'node:os'
 import { apiRequest, type DeployProgress, type MemberReport, NotFoundError } from '../api/index.ts'
 import { sleep, systemClock } from '../base/index.ts'
+import { userName } from './user-name.ts'
 
 type Step = Pick<DeployProgress, 'done' | 'total' | 'now' | 'end'>
 
@@ -24,7 +24,7 @@ export class DeployReporter implements Disposable {
   constructor(socket: string, service: string, balancers: readonly string[]) {
     this.#socket = socket
     this.#balancers = balancers
-    this.#deploy = { id: randomUUID(), service, user: userInfo().username }
+    this.#deploy = { id: randomUUID(), service, user: userName() }
     for (const node of balancers) void this.#repeat(node)
   }
 
@@ -84,7 +84,7 @@ export async function stopDeploy(socket: string, service: string): Promise<void>
   const balancers = balancersAmong((await apiRequest(socket, 'GET /v1/members')).members)
   if (balancers.length === 0)
     throw new NotFoundError('no balancer is alive. To stop a deploy, press Ctrl-C where it runs')
-  const query = { service, user: userInfo().username }
+  const query = { service, user: userName() }
   const asked = balancers.map(node => apiRequest(socket, 'DELETE /v1/deploy', { ...query, node }))
   await Promise.any(asked).catch(({ errors }: AggregateError) => {
     throw errors.find(failure => !(failure instanceof NotFoundError)) ?? errors[0]

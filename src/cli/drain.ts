@@ -1,4 +1,3 @@
-import { userInfo } from 'node:os'
 import { setTimeout as pause } from 'node:timers/promises'
 import { parseDuration } from '../base/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../api/index.ts'
@@ -9,6 +8,7 @@ import { EXIT } from './exit.ts'
 import { formatOf, interruptSignal, print, printJson, report, printMessage } from './output.ts'
 import { printable } from './table.ts'
 import { UsageError } from './usage-error.ts'
+import { userName } from './user-name.ts'
 
 export interface DrainOptions extends ApiOptions {
   readonly pool?: string
@@ -53,7 +53,7 @@ async function listDrains(options: DrainOptions, server: string | undefined): Pr
 async function undoDrain(options: DrainOptions, server: string | undefined): Promise<void> {
   if (server === undefined)
     throw new UsageError('--undo needs a server; muster drain --list shows the drained ones')
-  const query = { ...targetOf(options, server), user: userInfo().username }
+  const query = { ...targetOf(options, server), user: userName() }
   const result = await apiRequest(socketOf(options), 'DELETE /v1/drain', query)
   const notYet =
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no answer)`
@@ -68,7 +68,7 @@ async function drain(options: DrainOptions, server: string, params: Record<strin
   const query = {
     ...targetOf(options, server),
     ...params,
-    user: userInfo().username,
+    user: userName(),
     ...(options.wait && { wait: String(Math.floor(waitMs)) }),
   }
   const firstReport = await apiRequest(socketOf(options), 'POST /v1/drain', query).catch(

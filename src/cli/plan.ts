@@ -1,5 +1,4 @@
 /** The commands `plan`, `apply` and `rollback`. */
-import { userInfo } from 'node:os'
 import { type ApplyReport, apiRequest, type GenerationReport, type PlanReport } from '../api/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
 import { waitForCertificates } from './certificate-wait.ts'
@@ -8,6 +7,7 @@ import { formatOf, print, printJson, printMessage, usesColour } from './output.t
 import { waitAndReport } from './restart.ts'
 import { formatTable, printable, printableLines } from './table.ts'
 import { UsageError } from './usage-error.ts'
+import { userName } from './user-name.ts'
 
 export interface PlanOptions extends ApiOptions {
   readonly diff?: boolean
@@ -188,5 +188,5 @@ function generationRow({ number, at, actor, digest, isCurrent }: GenerationRepor
 }
 
 function queryOf({ dryRun }: ApplyOptions): Record<string, string> {
-  return { user: userInfo().username, ...(dryRun === true ? { 'dry-run': '1' } : {}) }
+  return { user: userName(), ...(dryRun === true ? { 'dry-run': '1' } : {}) }
 }

@@ -1,4 +1,3 @@
-import { userInfo } from 'node:os'
 import { apiRequest, NotFoundError, type ServiceReport, type TrafficReport } from '../api/index.ts'
 import { messageOf, sleep, systemClock } from '../base/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
@@ -9,6 +8,7 @@ import { formatOf, interruptSignal, printJson, printMessage } from './output.ts'
 import { outcomeText, warnIfPoolIsEmpty } from './restart.ts'
 import { type RolloutOutcome, waitForRollout } from './rollout-wait.ts'
 import { printable } from './table.ts'
+import { userName } from './user-name.ts'
 
 /** After the first host, its answers are compared with those of the others for this long. */
 const WATCH_MS = 10_000
@@ -170,7 +170,7 @@ async function keepOut(
   if (isServing || !othersHaveNewVersion) return `${state}. ${advice}`
   const reason = `it was away during muster restart ${service} --everywhere, and may have an old version`
   try {
-    const user = userInfo().username
+    const user = userName()
     await apiRequest(socket, 'POST /v1/drain', { server: node, pool, reason, user })
     return `${state}, and gets no requests. ${advice}, then: muster drain --undo ${printable(node)}`
   } catch (failure) {
@@ -184,7 +184,7 @@ async function restartOn(
   signal: AbortSignal,
 ): Promise<RolloutOutcome> {
   try {
-    await apiRequest(socket, 'POST /v1/restart', { service, node, user: userInfo().username })
+    await apiRequest(socket, 'POST /v1/restart', { service, node, user: userName() })
   } catch (failure) {
     return {
       service,
@@ -225,7 +225,7 @@ async function watchFirst(
 /** Takes a bad version out of traffic. @returns a sentence about the result */
 async function reject({ socket, service }: Target, node: string): Promise<string> {
   try {
-    await apiRequest(socket, 'POST /v1/reject', { service, node, user: userInfo().username })
+    await apiRequest(socket, 'POST /v1/reject', { service, node, user: userName() })
     return `${node} gets no new requests until its next restart of ${service}`
   } catch (failure) {
     return `${node} still gets requests, because it could not be drained: ${messageOf(failure)}`

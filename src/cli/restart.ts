@@ -1,4 +1,3 @@
-import { userInfo } from 'node:os'
 import { apiRequest } from '../api/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
 import { stopDeploy } from './deploy-reporter.ts'
@@ -10,6 +9,7 @@ import { type RolloutOutcome, waitForRollout } from './rollout-wait.ts'
 import { printable, printableLines } from './table.ts'
 import { toInteger } from './to-integer.ts'
 import { UsageError } from './usage-error.ts'
+import { userName } from './user-name.ts'
 
 export interface RestartOptions extends ApiOptions {
   readonly on?: string
@@ -39,7 +39,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     return report(options, sentence, { service })
   }
   const host = options.on === undefined ? {} : { node: options.on }
-  await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userInfo().username })
+  await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userName() })
   if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })
   if (await waitAndReport(options, [service], host)) return
   const { services } = await apiRequest(socket, 'GET /v1/status', host).catch(() => ({ services: [] }))

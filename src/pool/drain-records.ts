@@ -94,7 +94,8 @@ export const DRAIN_RECORD: JsonField<DrainRecord> = {
 }
 
 export function operatorOf({ node, user }: DrainRecord): string {
-  return user === undefined ? node : `${user}@${node}`
+  if (user === undefined) return node
+  return user.includes(`@${node}`) ? user : `${user}@${node}` // the dashboard names the node itself
 }
 
 export function isSameRecord(a: DrainRecord | undefined, b: DrainRecord): boolean {

@@ -318,7 +318,12 @@ export function haproxyProcessOf(supervisor: Supervisor): HaproxyProcess {
 
 /** @param ip the address of this node */
 export function balancerConfigOf(
-  { run_dir, state_dir, node }: Pick<AgentConfig, 'run_dir' | 'state_dir' | 'node'>,
+  {
+    run_dir,
+    state_dir,
+    node,
+    dashboard,
+  }: Pick<AgentConfig, 'run_dir' | 'state_dir' | 'node' | 'dashboard'>,
   { settings, template: templateText }: SettingsWithTemplate,
   ip: string,
 ): BalancerConfig {
@@ -330,6 +335,7 @@ export function balancerConfigOf(
     ...settings,
     acme: { certificates, accountMap: files.accountMap },
     template: isBuiltIn ? nameOrPath : { path: nameOrPath, source: templateText },
+    dashboardHost: dashboard.host,
     configPath,
     runDir: run_dir,
     node: { name: node.name, ip },

@@ -52,6 +52,7 @@ export function completeSettings(
   const cluster = clusterOf(settings, world, report)
   if (cluster.engine === 'serf') checkSerfEngine(cluster, sections.cluster, report)
   checkAcme(settings, report)
+  checkDashboardHost(settings, report)
   const { ip } = cluster.bind
   // Containers are published on this address, processes are only probed there.
   const ipFor = ({ image }: { readonly image?: unknown }) =>
@@ -211,6 +212,23 @@ function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Report
     if (!/^[\w.:@/=+-]+$/.test(state_dir))
       report.problem(setting, 'needs a state_dir of letters, digits and _ . : @ / = + -')
   }
+}
+
+function checkDashboardHost({ balancer, dashboard: { host } }: Settings, report: Reporter): void {
+  // An own template can have its own `bind` lines.
+  if (host === undefined || !balancer || !['slots', 'named'].includes(balancer.template)) return
+  const frontends = Object.values(balancer.frontends).filter(({ mode }) => mode === 'http')
+  const names = [host, host.replace(/^[^.]+/, '*')]
+  const hasCertificate = frontends.some(
+    ({ tls, bind }) =>
+      tls?.certificates.length ||
+      tls?.hosts.some(name => names.includes(name)) ||
+      bind.some(line => / ssl( |$)/.test(line)),
+  )
+  if (!hasCertificate)
+    report.problem('dashboard.host', `needs HTTPS; add ${host} to tls.hosts of a frontend`)
+  if (frontends.some(({ routes }) => routes.some(route => route.host.includes(host))))
+    report.problem('dashboard.host', `${host} has a route; the page needs a name of its own`)
 }
 
 function checkHandler(handler: string, report: Reporter): void {

@@ -1,4 +1,5 @@
 import { request } from 'node:http'
+import type { KeyReport, NewKey } from '../access.ts'
 import { AgentUnreachableError, ApiResponseError, NotFoundError, RefusedError } from '../errors.ts'
 import type { HistoryPage, HistoryPools } from '../history.ts'
 import type { LogPage } from '../logs.ts'
@@ -61,6 +62,11 @@ export interface ApiResponses {
   'GET /v1/logs': LogPage
   /** Parameter: `what` (a name or an address). Without it, the answer is about this node. */
   'GET /v1/why': WhyReport
+  /** Parameters: `role`, `user`. */
+  'POST /v1/keys': NewKey
+  'GET /v1/keys': { readonly keys: readonly KeyReport[] }
+  /** Parameters: `which` (an id, a user, or `all`), `user`. */
+  'DELETE /v1/keys': { readonly keys: readonly KeyReport[] }
   'GET /v1/plan': PlanReport
   /** Parameters: `plan` (the id of a plan), `dry-run=1`, `reload=1`, `user`. */
   'POST /v1/apply': ApplyReport

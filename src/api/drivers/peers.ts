@@ -5,9 +5,10 @@
 import { hkdfSync } from 'node:crypto'
 import { createServer, request } from 'node:https'
 import { type Address, formatAddress, messageOf, MusterError } from '../../base/index.ts'
-import type { ApiResponse } from '../routes.ts'
+import { type ApiResponse, isForPeers, respond } from '../routes.ts'
 import { answerOf } from './answer.ts'
-import { type ApiDeps, handleRequests, HTTP_LIMITS, listen, peerRefusal } from './server.ts'
+import { send, sendError } from './send.ts'
+import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
 
 /** Another agent does not answer, or refuses the connection. Nothing is known about its host. */
 export class PeerUnreachableError extends MusterError {
@@ -40,7 +41,10 @@ export async function startPeerApi(
       return secret?.psk ?? null
     },
   })
-  const closing = handleRequests(server, deps, peerRefusal)
+  const closing = handleRequests(server, deps.log, async ({ method = '', url = '' }, response) => {
+    if (isForPeers(url)) send(response, await respond(method, url, deps.backend(), deps.log))
+    else sendError(response, 403, 'other agents may not send this request')
+  })
   await listen(server, { host: address.ip, port: address.port })
   return closing
 }

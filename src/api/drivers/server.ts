@@ -1,26 +1,16 @@
 import { rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import { connect, isIP } from 'node:net'
-import { hostname } from 'node:os'
-import {
-  type Address,
-  formatAddress,
-  hasCode,
-  hideSecretsInJson,
-  listenProblem,
-  type Log,
-  messageOf,
-  Scope,
-} from '../../base/index.ts'
-import { ApiListenError, SocketTakenError } from '../errors.ts'
-import { type ApiResponse, isForPeers, respond } from '../routes.ts'
+import { connect } from 'node:net'
+import { hasCode, type Log, messageOf, Scope } from '../../base/index.ts'
+import { SocketTakenError } from '../errors.ts'
+import { respond } from '../routes.ts'
 import type { ApiBackend } from '../status.ts'
+import { send } from './send.ts'
+import { Streams } from './streams.ts'
 
 export interface ApiConfig {
   /** Path of the unix socket. The directory must exist. */
   readonly socketPath: string
-  /** A TCP address for requests that only read. They need no authentication. */
-  readonly listen?: Address | undefined
 }
 
 export interface ApiDeps {
@@ -37,63 +27,41 @@ const CONNECTIONS_MAX = 512
 export const HTTP_LIMITS = { requestTimeout: 10_000, maxHeaderSize: 8192 }
 
 /**
- * Serves the API. Replaces the socket of a killed agent, but not the socket of a running one.
+ * Serves the API on the unix socket. Replaces the socket of a killed agent, but not that of a running one.
  * @returns the running API. Its disposal closes all connections and removes the socket
- * @throws SocketTakenError, ApiListenError, or the system's error. Then nothing is left open
+ * @throws SocketTakenError, or the system's error. Then nothing is left open
  */
 export async function startApi(
-  { socketPath, listen: address }: ApiConfig,
-  deps: ApiDeps,
+  { socketPath }: ApiConfig,
+  { log, backend }: ApiDeps,
 ): Promise<AsyncDisposable> {
   if (await isListening(socketPath)) throw new SocketTakenError(socketPath)
   rmSync(socketPath, { force: true })
   await using scope = new Scope()
-  const local = createApiServer(deps)
-  scope.defer(() => close(local))
-  await listen(local, { path: socketPath })
-  if (address !== undefined) {
-    const server = createApiServer(deps, tcpRefusal)
-    scope.defer(() => close(server))
-    await listenOnTcp(server, address)
-  }
-  return scope.move() // an error before this line closes the servers
-}
-
-/** No secrets are hidden in these answers: others have written their texts, or need their keys. */
-const UNMASKED_PATHS = /^\/v1\/(?:logs|events|members|certificates)/
-
-type FindRefusal = (request: IncomingMessage) => string | undefined
-
-function createApiServer(deps: ApiDeps, findRefusal?: FindRefusal): Server {
   const server = createServer(HTTP_LIMITS)
-  handleRequests(server, deps, findRefusal)
-  return server
+  const streams = new Streams()
+  const answer = async ({ method = '', url = '' }: IncomingMessage, response: ServerResponse) => {
+    if (method === 'GET' && url === '/v1/stream') streams.open(response, backend())
+    else send(response, await respond(method, url, backend(), log))
+  }
+  scope.use(handleRequests(server, log, answer))
+  scope.use(streams)
+  await listen(server, { path: socketPath })
+  return scope.move() // an error before this line closes the server
 }
 
-/**
- * Makes a server answer the API's requests.
- * @param findRefusal returns an error message if a request is not allowed on this server
- * @returns closes the server and all its connections
- */
+/** Makes a server answer requests. @returns closes the server and all its connections */
 export function handleRequests(
   server: Server,
-  { log, backend }: ApiDeps,
-  findRefusal?: FindRefusal,
+  log: Log,
+  answer: (request: IncomingMessage, response: ServerResponse) => Promise<void>,
 ): AsyncDisposable {
-  const answer = async (request: IncomingMessage): Promise<ApiResponse> => {
-    const refusal = findRefusal?.(request)
-    if (refusal !== undefined) return { status: 403, body: { error: refusal } }
-    return await respond(request.method ?? 'GET', request.url ?? '/', backend(), log)
-  }
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     request.resume() // no route reads a body
     request.on('error', () => response.destroy())
-    void answer(request).then(({ status, body }) => {
-      const json = JSON.stringify(body)
-      const text = `${UNMASKED_PATHS.test(request.url ?? '') ? json : hideSecretsInJson(json)}\n`
-      const length = Buffer.byteLength(text)
-      response.writeHead(status, { 'content-type': 'application/json', 'content-length': length })
-      response.end(text)
+    answer(request, response).catch((error: unknown) => {
+      log.error({ error: messageOf(error) }, 'a request to the API failed')
+      response.destroy()
     })
   })
   server.on('error', error => {
@@ -102,42 +70,6 @@ export function handleRequests(
   })
   server.maxConnections = CONNECTIONS_MAX
   return { [Symbol.asyncDispose]: () => close(server) }
-}
-
-/** Returns an error message if other agents may not send this request. */
-export function peerRefusal({ url = '' }: IncomingMessage): string | undefined {
-  return isForPeers(url) ? undefined : 'other agents may not send this request'
-}
-
-/** True for requests for logs, private keys or another node. Over TCP, anybody could send them. */
-function isPrivate(url: string): boolean {
-  const [path = '', query] = url.split('?', 2)
-  return /^\/v1\/(?:logs|certificates)/.test(path) || new URLSearchParams(query).has('node')
-}
-
-/**
- * Returns an error message if a request is not allowed over TCP. If the Host header names
- * another machine, the request may come from a web page that attacks by DNS rebinding.
- */
-function tcpRefusal({ method, url = '', headers }: IncomingMessage): string | undefined {
-  if (method !== 'GET') return 'over TCP, only GET is allowed; use the unix socket for changes'
-  if (isPrivate(url))
-    return 'over TCP, there are no logs, certificates or other nodes; use the unix socket'
-  const match = /^(?:\[([^\]]+)\]|([^:]+))(?::\d+)?$/.exec(headers.host ?? '')
-  const host = (match?.[1] ?? match?.[2] ?? '').toLowerCase()
-  if (isIP(host) !== 0 || host === 'localhost' || host === hostname().toLowerCase()) return undefined
-  return `the Host header names another machine; use an address, localhost or ${hostname()}`
-}
-
-/** @throws ApiListenError */
-async function listenOnTcp(server: Server, address: Address): Promise<void> {
-  try {
-    await listen(server, { host: address.ip, port: address.port })
-  } catch (cause) {
-    const problem = listenProblem(cause as Error, address)
-    const text = `api.listen: cannot listen on ${formatAddress(address)}: ${problem}; choose another address with -api-addr`
-    throw new ApiListenError(text, { cause })
-  }
 }
 
 export function listen(

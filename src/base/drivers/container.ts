@@ -8,6 +8,10 @@ export function isMainOfContainer(): boolean {
   return process.pid === 1 || INIT.test(readText(`/proc/${process.ppid}/comm`).trim())
 }
 
+export function isRoot(): boolean {
+  return process.getuid?.() === 0
+}
+
 /** Returns the name of this host. In a container, it is unique even if several have one `hostname`. */
 export function uniqueHostName(hostName: string, mounts = readText('/proc/self/mountinfo')): string {
   // Engines mount /etc/hostname from the folder of the container, whose name is its id.

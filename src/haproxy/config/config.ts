@@ -13,6 +13,8 @@ export interface BalancerConfig extends Omit<BalancerSettings, 'template' | 'con
   readonly node: { readonly name: string; readonly ip: string }
   /** The files that the agent keeps for `tls.hosts`. */
   readonly acme?: AcmeFiles | undefined
+  /** The setting `dashboard.host`. */
+  readonly dashboardHost?: string | undefined
   /**
    * The user that handles requests, and the chroot. Undefined: HAProxy's workers run as the agent's user, because
    * this agent cannot change that. Set by the balancer itself.
@@ -89,6 +91,27 @@ export function doorPath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: strin
   const path = `${directory}/door.${pool}.sock`
   const isShort = Buffer.byteLength(path) <= SOCKET_PATH_BYTES_MAX
   return isShort ? path : `${directory}/door.${fnv1a(pool).toString(36)}`
+}
+
+/** The agent's socket for requests to `dashboard.host`. */
+export function dashboardPath(config: Pick<BalancerConfig, 'runDir'>): string {
+  return `${workerSocketDirectory(config)}/dashboard.sock`
+}
+
+/** Returns for example `https://ops.example.org:8443`. The port is that of the first frontend with TLS. */
+export function dashboardOrigin(
+  host: string,
+  { frontends }: Pick<BalancerSettings, 'frontends'>,
+): string {
+  const secure = Object.values(frontends).filter(({ mode, tls }) => mode === 'http' && tls !== null)
+  const frontend = secure.find(({ tls }) => tls?.hosts.includes(host)) ?? secure[0]
+  return `https://${host}${httpsPortOf(frontend)}`
+}
+
+/** Returns the port for a URL: `:8443`, or nothing for 443. */
+export function httpsPortOf(frontend: FrontendSettings | undefined): string {
+  const port = /:(\d+)(?: |$)/.exec(frontend?.tls?.bind[0] ?? '')?.[1] ?? '443'
+  return port === '443' ? '' : `:${port}`
 }
 
 /** The root directory of HAProxy's workers. */

@@ -114,6 +114,9 @@ frontend {{name}}
 {{#if redirectToHttps}}
     http-request redirect location https://%[req.hdr(host),host_only]{{httpsPort}}%[capture.req.uri] code 308 unless { ssl_fc }
 {{/if}}
+{{#if ../dashboard.rule}}
+    {{../dashboard.rule}}
+{{/if}}
 {{#if routes}}
     acl repeatable method GET HEAD OPTIONS
     acl tunnel req.hdr(upgrade) -m found
@@ -137,6 +140,10 @@ frontend {{name}}
 
 {{/unless}}
 {{/each}}
+{{#if dashboard.backend}}
+{{dashboard.backend}}
+
+{{/if}}
 `
 
 /** The user's own lines for a frontend or a pool. */

@@ -5,9 +5,12 @@ import {
   bindsOf,
   chrootOf,
   crtOptions,
+  dashboardOrigin,
+  dashboardPath,
   doorPath,
   EXTRA,
   fnv1a,
+  httpsPortOf,
   retriesOf,
   retryOnOf,
   socketPaths,
@@ -96,6 +99,8 @@ export function templateData(
       crt: crtOptions([...(config.acme?.certificates.values() ?? [])]),
       lines: challengeLines(config),
     },
+    /** For `dashboard.host`, else empty: `rule` belongs before a frontend's `use_backend` lines. */
+    dashboard: dashboardData(config),
     extra: {
       global: extraLines(config.extra.global, 'global'),
       defaults: extraLines(config.extra.defaults, 'defaults'),
@@ -107,7 +112,6 @@ export function templateData(
 
 function frontendData(name: string, frontend: FrontendSettings, config: BalancerConfig) {
   const binds = bindsOf(frontend, config.acme)
-  const tlsPort = /:(\d+)(?: |$)/.exec(frontend.tls?.bind[0] ?? '')?.[1] ?? '443'
   const isTcp = frontend.mode === 'tcp'
   return {
     settings: frontend,
@@ -123,7 +127,7 @@ function frontendData(name: string, frontend: FrontendSettings, config: Balancer
     tls: frontend.tls !== null || binds.some(bind => / ssl( |$)/.test(bind)),
     redirectToHttps: frontend.redirect_to_https,
     /** The port in a redirect: `:8443`, or empty for 443. */
-    httpsPort: tlsPort === '443' ? '' : `:${tlsPort}`,
+    httpsPort: httpsPortOf(frontend),
     /** In mode tcp, clients have the same timeout as servers. */
     timeoutClientMs: isTcp ? (config.pools[frontend.pool ?? '']?.timeouts.server ?? 3_600_000) : 60_000,
   }
@@ -142,6 +146,26 @@ function challengeLines({ acme }: BalancerConfig): string[] {
     "acl acme.path path -m reg '^/\\.well-known/acme-challenge/[A-Za-z0-9_-]+$'",
     `http-request return status 200 content-type text/plain lf-string "${answer}" if acme.host acme.path`,
   ]
+}
+
+/** The backend itself refuses plain HTTP, so that a mistake in a template cannot expose the keys. */
+function dashboardData(config: BalancerConfig) {
+  const host = config.dashboardHost
+  if (host === undefined) return { rule: '', backend: '' }
+  const lines = [
+    'backend muster-dashboard',
+    'mode http',
+    'timeout connect 1s',
+    'timeout server 60s',
+    'option http-server-close',
+    `http-request redirect location ${dashboardOrigin(host, config)}/ unless { ssl_fc }`,
+    'http-request disable-l7-retry', // an action must not run twice
+    `server agent unix@${dashboardPath(config)} no-check`,
+  ]
+  return {
+    rule: `use_backend muster-dashboard if { req.hdr(host),host_only -i -m str ${host} }`,
+    backend: lines.join('\n    '),
+  }
 }
 
 function routeData({ host, path, pool }: FrontendSettings['routes'][number], index: number) {

@@ -1,0 +1,193 @@
+/** Opens the addresses of the dashboard and of `api.listen`, and gives out their keys. */
+import { join } from 'node:path'
+import {
+  type ApiBackend,
+  ApiListenError,
+  type AuditRecord,
+  type KeyCommands,
+  KeyedApi,
+  Keys,
+  type NewKey,
+  NotFoundError,
+  RefusedError,
+  type Role,
+} from '../api/index.ts'
+import {
+  type Address,
+  type Clock,
+  formatAddress,
+  isMainOfContainer,
+  isRoot,
+  listenProblem,
+  type Log,
+  messageOf,
+  readRegularFile,
+  type Scope,
+} from '../base/index.ts'
+import type { Journal } from '../journal/index.ts'
+import type { Engine } from '../serf/index.ts'
+import type { Balancing } from './balancing/balancing.ts'
+import type { AgentConfig } from './config/index.ts'
+import { otherBalancers } from './endpoints/balancers.ts'
+
+interface DashboardDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly journal: Pick<Journal, 'append'>
+  readonly backend: () => ApiBackend | undefined
+}
+
+/** While the agent is down, no other user can take a port below 1024 and collect the keys of open pages. */
+const PORTS = { root: 737, others: 7375 }
+const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
+const NOT_SAVED = 'The key cannot be saved, so it ends with this agent. Is the disk full?'
+
+export class Dashboard {
+  readonly #config: AgentConfig
+  readonly #log: Log
+  readonly #keys: Keys
+  readonly #api: KeyedApi
+  readonly #record: (record: AuditRecord) => void
+  /** Resolves to the error if the page's address could not be opened. */
+  #listening: Promise<Error | undefined> = Promise.resolve(new Error('not tried yet'))
+  #proxySocket: string | undefined
+
+  private constructor(config: AgentConfig, deps: DashboardDeps) {
+    this.#config = config
+    this.#log = deps.log
+    this.#record = record => void deps.journal.append({ kind: 'command', ...record })
+    this.#keys = new Keys(join(config.state_dir, 'dashboard-keys.json'), deps)
+    this.#api = new KeyedApi({ ...deps, keys: this.#keys, record: this.#record })
+  }
+
+  /** @throws ApiListenError for `api.listen`. The page's own address never stops the start */
+  static async start(config: AgentConfig, deps: DashboardDeps, scope: Scope): Promise<Dashboard> {
+    const dashboard = new Dashboard(config, deps)
+    await dashboard.#keys.load()
+    scope.use(dashboard.#api)
+    if (config.api.listen !== undefined) await listenForApi(dashboard.#api, config.api.listen)
+    const failure = await dashboard.#listen()
+    // Several agents on one machine have the same default address.
+    if (failure !== undefined && config.dashboard.listen !== undefined)
+      deps.log.warn({ reason: failure.message }, 'cannot open dashboard.listen; all else works')
+    return dashboard
+  }
+
+  /** Opens the socket for `dashboard.host`. The balancer must have made its directories. */
+  async listenForHaproxy(): Promise<void> {
+    const { dashboard, run_dir } = this.#config
+    if (dashboard.host === undefined) return
+    const path = (await import('../haproxy/index.ts')).dashboardPath({ runDir: run_dir })
+    try {
+      await this.#api.listenForProxy(path, dashboard.host)
+      this.#proxySocket = path
+    } catch (failure) {
+      this.#log.warn({ reason: messageOf(failure) }, 'cannot serve dashboard.host; all else works')
+    }
+  }
+
+  /** Lasting keys and revocations are recorded. An operator's link is not, only what is done with it. */
+  commands(serf: Engine, balancing: Balancing | undefined): KeyCommands {
+    const keys = this.#keys
+    const record = (actor: string, flags: string) =>
+      this.#record({ actor, command: `dashboard ${flags}`, outcome: 'done' })
+    return {
+      add: async (role, user) => {
+        const { problems, ...places } = await this.#places(role, serf, balancing)
+        const key = await keys.add(role, user)
+        if (role !== 'operator') record(user, role === 'viewer' ? '--view' : '--metrics')
+        const host = { ip: serf.local().ip, isInContainer: isMainOfContainer() }
+        return {
+          ...key,
+          ...places,
+          ...host,
+          problems: keys.isSaved ? problems : [...problems, NOT_SAVED],
+        }
+      },
+      list: () => keys.list(),
+      revoke: async (which, user) => {
+        const revoked = await keys.revoke(which)
+        if (revoked.length === 0)
+          throw new NotFoundError('no key has this id or user; see: muster dashboard --list')
+        record(user, `--revoke ${which}`)
+        return revoked
+      },
+    }
+  }
+
+  /**
+   * Finds where a key can be used. A link must not lead to another program, which would get its code.
+   * @throws RefusedError if there is no such place
+   */
+  async #places(
+    role: Role,
+    serf: Engine,
+    balancing: Balancing | undefined,
+  ): Promise<Pick<NewKey, 'address' | 'origin' | 'problems'>> {
+    const { api, dashboard } = this.#config
+    const problems = balancing === undefined ? [notBalancerText(serf)] : []
+    let own = addressOf(this.#config)
+    const failure = await this.#listen()
+    if (own !== undefined && failure !== undefined) {
+      const cause = `The page cannot listen on ${formatAddress(own)}: ${listenProblem(failure, own)}.`
+      problems.push(`${cause} Choose another address with dashboard.listen.`)
+      own = undefined
+    }
+    const origin = balancing && (await this.#origin(balancing))
+    if (balancing && dashboard.host !== undefined && origin === undefined)
+      problems.push(
+        `HAProxy does not serve ${dashboard.host}. An own template needs two more lines: see docs/dashboard.md.`,
+      )
+    const address = role === 'metrics' ? (api.listen ?? own) : (own ?? api.listen)
+    if (address !== undefined || origin !== undefined) return { address, origin, problems }
+    throw new RefusedError(problems.join(' ') || 'The page is off, because dashboard.listen is false.')
+  }
+
+  /** Returns the page's HTTPS address, if HAProxy's file leads there. */
+  async #origin(balancing: Balancing): Promise<string | undefined> {
+    const { host } = this.#config.dashboard
+    if (host === undefined || this.#proxySocket === undefined) return undefined
+    const settings = balancing.settings()
+    const file = await readRegularFile(settings.config, HAPROXY_FILE_BYTES_MAX).catch(() => '')
+    const isServed = file.includes(this.#proxySocket) && file.includes('use_backend muster-dashboard')
+    const { dashboardOrigin } = await import('../haproxy/index.ts')
+    return isServed ? dashboardOrigin(host, settings) : undefined
+  }
+
+  /** Opens the page's address unless it is open. A taken port may be free by now. */
+  #listen(): Promise<Error | undefined> {
+    const address = addressOf(this.#config)
+    const open = () =>
+      address &&
+      this.#api.listen(address).then(
+        () => undefined,
+        (error: Error) => error,
+      )
+    this.#listening = this.#listening.then(failure => failure && open())
+    return this.#listening
+  }
+}
+
+/** Returns the page's own address. Undefined if it has none, or if `api.listen` is the same. */
+function addressOf({ balancer, dashboard: { listen }, api }: AgentConfig): Address | undefined {
+  if (balancer === undefined || listen === false) return undefined
+  const ip = listen?.ip ?? (isMainOfContainer() ? '0.0.0.0' : '127.0.0.1')
+  const port = listen?.port || (isRoot() ? PORTS.root : PORTS.others)
+  return api.listen?.ip === ip && api.listen.port === port ? undefined : { ip, port }
+}
+
+async function listenForApi(api: KeyedApi, address: Address): Promise<void> {
+  try {
+    await api.listen(address)
+  } catch (cause) {
+    const problem = listenProblem(cause as Error, address)
+    const text = `api.listen: cannot listen on ${formatAddress(address)}: ${problem}; choose another address with -api-addr`
+    throw new ApiListenError(text, { cause })
+  }
+}
+
+function notBalancerText(serf: Engine): string {
+  const names = otherBalancers(serf).slice(0, 10).join(', ')
+  const advice = names === '' ? 'This host knows none.' : `Run muster dashboard on: ${names}`
+  return `Only balancers have the page, and ${serf.local().name} is not one. ${advice}`
+}

@@ -1,0 +1,164 @@
+import { chmod, rm } from 'node:fs/promises'
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+import { hostname } from 'node:os'
+import { type Address, type Clock, messageOf, Scope, type Timer } from '../../base/index.ts'
+import { commandOf, isFromOtherSite, isOwnHost, type KeyReport, roleRefusal } from '../access.ts'
+import { type AuditRecord, Refusals } from '../audit.ts'
+import { type ApiResponse, respond } from '../routes.ts'
+import type { Keys } from './keys.ts'
+import { type Page, readPage, sendPage } from './page.ts'
+import { send, sendError } from './send.ts'
+import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
+import { Streams } from './streams.ts'
+
+interface KeyedApiDeps extends ApiDeps {
+  readonly clock: Clock
+  readonly keys: Keys
+  /** Writes to the journal. */
+  readonly record: (record: AuditRecord) => void
+}
+
+/** Limits for connections that have shown no valid key. A new one pushes out the oldest. */
+const STRANGERS_MAX = 128
+const STRANGER_MS_MAX = 5_000
+const NO_KEY = 'the key is missing, expired or revoked; for a new one, run: muster dashboard'
+const NO_CODE = 'this link was used already, is too old, or is for another host; run: muster dashboard'
+
+/** Serves the page to everybody, and the API to those who have a key. It can have several addresses. */
+export class KeyedApi implements AsyncDisposable {
+  readonly #deps: KeyedApiDeps
+  readonly #servers = new Scope()
+  readonly #streams = new Streams()
+  readonly #refusals: Refusals
+  readonly #strangers = new Map<Socket, Timer>()
+  #page: Promise<Page> | undefined
+
+  constructor(deps: KeyedApiDeps) {
+    this.#deps = deps
+    this.#refusals = new Refusals(deps.clock, deps.record)
+  }
+
+  /** @throws the system's error */
+  async listen({ ip, port }: Address): Promise<void> {
+    await this.#serve({ host: ip, port }, ['localhost', hostname().toLowerCase()])
+  }
+
+  /**
+   * Listens on a unix socket for HAProxy's workers. Every user may connect, as on loopback.
+   * @param host the name under which HAProxy serves the page. @throws the system's error
+   */
+  async listenForProxy(path: string, host: string): Promise<void> {
+    await rm(path, { force: true })
+    await this.#serve({ path }, [host])
+    await chmod(path, 0o666)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#streams[Symbol.asyncDispose]()
+    await this.#servers[Symbol.asyncDispose]()
+    this.#refusals[Symbol.dispose]()
+  }
+
+  async #serve(where: Parameters<typeof listen>[1], names: readonly string[]): Promise<void> {
+    const server: Server = createServer(HTTP_LIMITS)
+    server.on('connection', (socket: Socket) => this.#addStranger(socket))
+    const closing = handleRequests(server, this.#deps.log, (request, response) =>
+      this.#answer(request, response, names),
+    )
+    await listen(server, where)
+    this.#servers.use(closing)
+  }
+
+  async #answer(request: IncomingMessage, response: ServerResponse, names: readonly string[]) {
+    const { keys, backend } = this.#deps
+    const { method = '', url = '', headers } = request
+    const [path = '', search] = url.split('?', 2)
+    const endpoint = `${method} ${path}`
+    const secret = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '')?.[1] ?? ''
+    const key = keys.find(secret)
+    response.setHeader('cache-control', 'no-store').setHeader('x-content-type-options', 'nosniff')
+    if (key === undefined) response.setHeader('connection', 'close')
+    else this.#removeStranger(request.socket)
+
+    // Prometheus is no browser, and knows this host by any name.
+    if (key?.role !== 'metrics' && !isOwnHost(headers.host, names)) {
+      const advice = `use an address, or ${names.join(' or ')}`
+      return this.#refuse(response, 403, `the Host header names another machine; ${advice}`)
+    }
+    // The page has no data, and a link to it may be on any site.
+    if (endpoint === 'GET /' || endpoint === 'HEAD /') return await this.#sendPage(response)
+    if (isFromOtherSite(headers)) return this.#refuse(response, 403, 'other sites may not ask')
+    if (endpoint === 'POST /v1/login') return await this.#logIn(response, secret)
+    if (key === undefined) return this.#refuse(response, 401, NO_KEY)
+    if (endpoint === 'GET /v1/stream' && roleRefusal(key.role, endpoint) === undefined)
+      return this.#streams.open(response, backend(), () => keys.find(secret) !== undefined)
+    send(response, await this.#respond(key, method, path, new URLSearchParams(search)))
+  }
+
+  /** Answers in the name of the key's user, and takes care that an action is in the journal. */
+  async #respond(key: KeyReport, method: string, path: string, query: URLSearchParams) {
+    const { log, record } = this.#deps
+    const backend = this.#deps.backend()
+    const actor = `${key.user}@${backend?.node ?? hostname()}, dashboard`
+    const command = commandOf(`${method} ${path}`, query)
+    const error = roleRefusal(key.role, `${method} ${path}`)
+    if (error !== undefined) {
+      if (command) this.#refusals.recordForbidden({ actor, command, outcome: `refused: ${error}` })
+      return { status: 403, body: { error } }
+    }
+    query.set('user', actor)
+    const answer = await respond(method, `${path}?${query.toString()}`, backend, log)
+    const isHere = (query.get('node') || backend?.node) === backend?.node
+    if (command && !(isHere && isRecordedByAgent(path, answer)))
+      record({ actor, command, outcome: outcomeOf(answer) })
+    return answer
+  }
+
+  async #logIn(response: ServerResponse, code: string): Promise<void> {
+    const key = await this.#deps.keys.exchange(code)
+    if (key === undefined) return this.#refuse(response, 401, NO_CODE)
+    const { secret, user, role, untilMs } = key
+    send(response, { status: 200, body: { key: secret, user, role, untilMs } })
+  }
+
+  async #sendPage(response: ServerResponse): Promise<void> {
+    try {
+      sendPage(response, await (this.#page ??= readPage()))
+    } catch (failure) {
+      this.#page = undefined
+      this.#deps.log.debug({ reason: messageOf(failure) }, 'cannot read the page')
+      sendError(response, 500, 'the agent cannot read the file dist/page.html.br of its package')
+    }
+  }
+
+  #refuse(response: ServerResponse, status: 401 | 403, error: string): void {
+    this.#refusals.count()
+    if (status === 401) response.setHeader('www-authenticate', 'Bearer')
+    sendError(response, status, error)
+  }
+
+  #addStranger(socket: Socket): void {
+    const [oldest] = this.#strangers.keys()
+    if (oldest !== undefined && this.#strangers.size >= STRANGERS_MAX)
+      this.#removeStranger(oldest.destroy())
+    const timer = this.#deps.clock.after(STRANGER_MS_MAX, () => socket.destroy())
+    this.#strangers.set(socket, timer)
+    socket.once('close', () => this.#removeStranger(socket))
+  }
+
+  #removeStranger(socket: Socket): void {
+    this.#strangers.get(socket)?.cancel()
+    this.#strangers.delete(socket)
+  }
+}
+
+/** The agent records what it has begun, and each drain that it has tried. */
+function isRecordedByAgent(path: string, { status }: ApiResponse): boolean {
+  return path === '/v1/drain' ? status !== 400 && status !== 503 : status === 200
+}
+
+function outcomeOf({ status, body }: ApiResponse): string {
+  const { error } = (body ?? {}) as { readonly error?: unknown }
+  return status === 200 ? 'begun' : `refused: ${String(error).slice(0, 300)}`
+}

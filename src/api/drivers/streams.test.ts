@@ -1,0 +1,71 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
+import { setImmediate } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { open, send } from '../../../lab/tier/keys.ts'
+import { eventually } from '../../../lab/tier/parts.ts'
+import type { SiteEvent } from '../site.ts'
+import type { ApiBackend } from '../status.ts'
+import { Streams } from './streams.ts'
+
+async function startStreams() {
+  const listeners = new Set<(event: SiteEvent) => void>()
+  const watch = (listener: (event: SiteEvent) => void) => {
+    listeners.add(listener)
+    return () => void listeners.delete(listener)
+  }
+  const streams = new Streams()
+  const server = createServer((_, response) =>
+    streams.open(response, { site: { watch } } as ApiBackend),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return {
+    listeners,
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    emit(event: string, data: object) {
+      for (const listener of listeners) listener({ event, data } as SiteEvent)
+    },
+    async [Symbol.asyncDispose]() {
+      await streams[Symbol.asyncDispose]()
+      server.close().closeAllConnections()
+    },
+  }
+}
+
+test('the 33rd stream is refused with a sentence, until one is closed', async () => {
+  await using site = await startStreams()
+  const [first] = await Promise.all(Array.from({ length: 32 }, () => open(site.url)))
+  expect(await send(site.url)).toMatchObject({
+    status: 429,
+    body: expect.stringContaining('close one'),
+  })
+  first?.destroy()
+  await eventually(
+    () => open(site.url),
+    ({ statusCode }) => statusCode === 200,
+    10,
+  )
+})
+
+test('a client that does not read is cut off', async () => {
+  await using site = await startStreams()
+  await open(site.url)
+  for (let i = 0; i < 1000 && site.listeners.size > 0; i++) {
+    site.emit('site', { name: ' '.repeat(100_000) })
+    await setImmediate()
+  }
+  expect(site.listeners.size).toBe(0)
+})
+
+test('events have no secrets, and a stream ends with bye', async () => {
+  await using site = await startStreams()
+  const events = text(await open(site.url))
+  site.emit('site', { detail: 'postgres://shop:hunter2@db' })
+  site.emit('bye', { why: 'stop' })
+  site.emit('traffic', {})
+  expect(await events).toBe(
+    'event: site\ndata: {"detail":"postgres://shop:***@db"}\n\nevent: bye\ndata: {"why":"stop"}\n\n',
+  )
+})

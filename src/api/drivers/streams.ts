@@ -1,0 +1,80 @@
+import type { ServerResponse } from 'node:http'
+import { hideSecretsInJson, messageOf } from '../../base/index.ts'
+import { siteOf, STARTING } from '../routes.ts'
+import type { SiteBackend } from '../site.ts'
+import type { ApiBackend } from '../status.ts'
+import { sendError } from './send.ts'
+
+const STREAMS_MAX = 32
+const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
+/** A reader with more unsent data is cut off. A `site` event for 200 servers has about 40 kB. */
+const UNSENT_BYTES_MAX = 1024 * 1024
+/** Time for the last events when the agent ends. */
+const END_MS_MAX = 500
+/** Without events, a comment keeps proxies from closing the stream. */
+const QUIET_SECONDS_MAX = 15
+const HEADERS = {
+  'content-type': 'text/event-stream',
+  'cache-control': 'no-store, no-transform',
+  'x-accel-buffering': 'no',
+}
+
+/** Answers `GET /v1/stream` with server-sent events. */
+export class Streams implements AsyncDisposable {
+  readonly #open = new Set<ServerResponse>()
+  /** True after `bye`. An open stream would keep HAProxy from stopping. */
+  #isEnding = false
+
+  /** @param isAllowed is asked before each event, and each second. False ends the stream */
+  open(response: ServerResponse, backend: ApiBackend | undefined, isAllowed = () => true): void {
+    if (backend === undefined) return sendError(response, 503, STARTING)
+    if (this.#isEnding) return sendError(response, 503, 'the agent is ending')
+    if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
+    // A request that waits behind another one gets no `close` event if the client goes away.
+    if (response.socket === null) return sendError(response, 400, 'a stream needs its own connection')
+    let site: SiteBackend
+    try {
+      site = siteOf(backend)
+    } catch (failure) {
+      return sendError(response, 404, messageOf(failure))
+    }
+    this.#follow(site, response, isAllowed)
+  }
+
+  /** Ends all streams, and waits until their last events are sent. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isEnding = true
+    const open = [...this.#open]
+    const closed = open.map(response => new Promise(resolve => response.end().once('close', resolve)))
+    const timer = setTimeout(() => {
+      for (const response of open) response.destroy()
+    }, END_MS_MAX)
+    await Promise.all(closed)
+    clearTimeout(timer)
+  }
+
+  #follow(site: SiteBackend, response: ServerResponse, isAllowed: () => boolean): void {
+    this.#open.add(response)
+    response.writeHead(200, HEADERS).flushHeaders()
+    let quietSeconds = 0
+    const write = (text: string) => {
+      if (response.writableLength > UNSENT_BYTES_MAX || !isAllowed()) response.destroy()
+      else if (text !== '' && !response.writableEnded) {
+        response.write(text)
+        quietSeconds = 0
+      }
+    }
+    const timer = setInterval(() => write(++quietSeconds < QUIET_SECONDS_MAX ? '' : ':\n\n'), 1000)
+    const unwatch = site.watch(({ event, data }) => {
+      write(`event: ${event}\ndata: ${hideSecretsInJson(JSON.stringify(data))}\n\n`)
+      if (event !== 'bye') return
+      this.#isEnding = true
+      response.end()
+    })
+    response.once('close', () => {
+      clearInterval(timer)
+      unwatch()
+      this.#open.delete(response)
+    })
+  }
+}
