@@ -66,6 +66,7 @@ const order: Record<string, readonly string[]> = {
       'balancing',
       'why',
       'configuring',
+      'site',
       'rpc',
       '.',
     ],

@@ -295,6 +295,7 @@ export interface MusterConfig {
   readonly acme?: object
   readonly api?: object
   readonly dashboard?: object
+  readonly on_harm?: string
   readonly event_handlers?: readonly string[]
   readonly stop_timeout?: string
 }

@@ -32,6 +32,7 @@ export class Agent {
   #ending: Promise<void> | undefined
   #isStopRequested = false
   #isLeaving = false
+  #isHandingOver = false
   #failure: ServiceReason | undefined
   /** Aborted by a second call of `stop`. Then all services are killed. */
   readonly #forceStop = new AbortController()
@@ -56,6 +57,10 @@ export class Agent {
   /** True if a command has asked this node to leave. Then its service manager must not start it again. */
   get isLeaving(): boolean {
     return this.#isLeaving
+  }
+
+  get isHandingOver(): boolean {
+    return this.#isHandingOver
   }
 
   /** Takes ownership of all that was started for this agent. `#end` releases it. */
@@ -99,6 +104,7 @@ export class Agent {
   handover({ restartServices = false } = {}): Promise<void> {
     const { journalWriter, balancing, supervisor, services } = this.#parts
     this.#ending ??= this.#end(async () => {
+      this.#isHandingOver = true
       journalWriter.recordAtEnd('handed over')
       try {
         await balancing?.balancer.stop({ keepHaproxy: true })

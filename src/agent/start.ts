@@ -38,7 +38,10 @@ import { HostMeter } from './services/host-meter.ts'
 import { logsOf } from './services/logs.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
 import { HostServices, type StartupAbort, replaceOutdated, startServices } from './services/services.ts'
+import { askForVerdict } from './site/other-balancers.ts'
+import type { Site } from './site/site.ts'
 import { statusOf } from './status.ts'
+import { OtherAgents } from './why/other-agents.ts'
 import { answerWhy } from './why/query.ts'
 import { whyReport } from './why/report.ts'
 import type { Sources } from './why/sources.ts'
@@ -164,12 +167,14 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   })
 
   const reportDeps = { clock, serf, keyring, certificates, balancing }
+  let site: Site | undefined // its warnings are among its own sources
   const sources: Sources = {
     clock,
     log,
     serf,
     journal,
     balancer: balancing,
+    others: new OtherAgents({ clock, log, serf }),
     hasJoinList: cluster.join.length > 0,
     services: () => supervisor.services(),
     warnings: () => [
@@ -178,6 +183,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
       ...(containers?.warnings() ?? []),
       ...sitesWarnings(containers, serf, keyring !== undefined),
       ...certificateWarnings(reportDeps),
+      ...(site?.warnings() ?? []),
     ],
     certificates: () => certificateMessages(reportDeps),
     // After a shutdown of gossip, no balancer can be asked.
@@ -190,12 +196,23 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   if (balancing !== undefined) {
     const followDeps = { clock, log, serf, containers, configuring, askNode: keyring && askNode }
     followSites(sites, followDeps, scope)
+    const { Site } = await import('./site/site.ts') // only balancers need it
+    site = new Site({
+      ...{ sources, balancing, supervisor, journal },
+      config: () => configuring.inForce,
+      canAskOthers: keyring !== undefined && config.api.peer_port !== false,
+      deploys: () => deploys.jobs(),
+    })
+    await site.start(scope, () => agent.isHandingOver)
+    scope.defer(deploys.onChange(() => site?.wake()))
   }
   apiBackend = {
     node,
     askNode,
     configuring,
     keys: dashboard.commands(serf, balancing),
+    site,
+    verdict: () => site?.verdict() ?? askForVerdict({ serf, clock }),
     ...drainCommands({ node, clock, log, drains, journal, balancer: balancing }),
     restart: async ({ service, user }) => services.restart(service, user),
     rollout: service => services.rollout(service),
@@ -207,7 +224,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     status: () => statusOf({ node, pid, serf, supervisor, balancing, sources }),
     members: async () => serf.members().map(memberReport),
     events: (since, waitMs) => events.after(since, waitMs),
-    history: query => historyOf(journal, query),
+    history: query => historyOf(journal, query, site?.past),
     logs: query => logsOf({ node, clock, supervisor, balancer: balancing?.balancer }, query),
     why: subject => whyReport(sources, subject),
     handover: async () => {

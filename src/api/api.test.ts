@@ -60,6 +60,7 @@ function backend(calls: string[] = []): ApiBackend {
     deploys: { report: () => ({}), stop: () => undefined },
     host: refuse,
     sites: () => undefined,
+    verdict: async () => undefined,
     certificates: () => undefined,
     reject: refuse,
     status: async () => STATUS,

@@ -1,9 +1,10 @@
 import { numberParam, QueryError, subjectParam, textParam } from './query.ts'
+import type { Verdict } from './site.ts'
 
 /**
  * Kinds of journal records. `receipt`: HAProxy was changed. `check`: HAProxy's health checks
  * changed the state of a server. `guard`: a drain, or a change in how Muster protects a pool,
- * for example from a flapping server.
+ * for example from a flapping server. `harm`: the headline of the site changed.
  */
 export const HISTORY_KINDS = [
   'member',
@@ -13,6 +14,7 @@ export const HISTORY_KINDS = [
   'guard',
   'check',
   'agent',
+  'harm',
 ] as const
 
 export type HistoryKind = (typeof HISTORY_KINDS)[number]
@@ -76,6 +78,8 @@ export interface HistoryPools {
   readonly servers: readonly HistoryServer[]
   /** The last start, stop or handover of the agent before `at`. */
   readonly agent?: { readonly event: string; readonly at: string }
+  /** The headline of the site at that time. Only on balancers. */
+  readonly verdict?: Verdict | undefined
   /** False if servers may be missing, because some records are damaged. */
   readonly whole: boolean
   /** Time of the journal's oldest record. */

@@ -19,6 +19,7 @@ export {
 } from './errors.ts'
 export { HISTORY_KINDS } from './history.ts'
 export type * from './history.ts'
+export { columnsOf } from './history-text.ts'
 export type * from './logs.ts'
 export type * from './plan.ts'
 export { reasonProblem } from './query.ts'

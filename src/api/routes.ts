@@ -24,7 +24,7 @@ const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
 
 const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
   '/v1/status': { GET: backend => backend.status() },
-  '/v1/harm': { GET: async backend => ({ verdict: (await siteOf(backend).moment()).site.verdict }) },
+  '/v1/harm': { GET: async backend => ({ verdict: await backend.verdict() }) },
   '/v1/site': { GET: (backend, query) => siteOf(backend).moment(timeParam(query, 'at')) },
   '/v1/traffic': { GET: backend => siteOf(backend).traffic() },
   '/metrics': {

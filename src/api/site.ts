@@ -117,7 +117,7 @@ export interface SiteAction {
 
 export interface SiteChange {
   readonly atMs: number
-  /** Repeats are folded, such as `web-2 crashed, 4th time`. */
+  /** Repeats are folded, such as `web-2 crashed, 4 times`. */
   readonly what: string
   readonly why: string
   readonly who: string
@@ -125,7 +125,7 @@ export interface SiteChange {
 }
 
 export interface Figures {
-  /** Requests that ended, and requests that failed. Both for each second. */
+  /** Requests that began, and requests that failed. Both for each second. */
   readonly requests: number
   readonly failed: number
   /** Number of requests that wait for a server. */

@@ -4,7 +4,7 @@ import type { KeyCommands } from './access.ts'
 import type { ConfigurationCommands } from './plan.ts'
 import type { HistoryQuery, HistoryPage, HistoryPools } from './history.ts'
 import type { LogPage, LogQuery } from './logs.ts'
-import type { HostReport, SiteBackend } from './site.ts'
+import type { HostReport, SiteBackend, Verdict } from './site.ts'
 import type { WhyReport, FindingReport } from './why.ts'
 
 export interface AgentStatus {
@@ -245,6 +245,8 @@ export interface ApiBackend {
   status(): Promise<AgentStatus>
   /** Undefined if this node is not a balancer. */
   readonly site?: SiteBackend | undefined
+  /** The headline of the site. Undefined if this node is not a balancer, and no balancer answers. */
+  verdict(): Promise<Verdict | undefined>
   members(): Promise<readonly MemberReport[]>
   /** Returns records of the journal. If `query.at` is set, returns the pools at that time. */
   history(query: HistoryQuery): Promise<HistoryPage | HistoryPools>

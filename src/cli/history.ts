@@ -1,8 +1,7 @@
-import { apiRequest, HISTORY_KINDS } from '../api/index.ts'
+import { apiRequest, columnsOf, headlineOf, HISTORY_KINDS } from '../api/index.ts'
 import type { HistoryPools, HistoryRecord } from '../api/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
 import { EXIT } from './exit.ts'
-import { columnsOf } from './history-text.ts'
 import { formatTime, parseTime } from './history-time.ts'
 import { zoneOf } from './local-time.ts'
 import { formatOf, print, printJson, printMessage } from './output.ts'
@@ -71,6 +70,7 @@ export function poolsHeading(answer: HistoryPools, nowMs: number): string[] {
   const time = `${formatTime(atMs, nowMs)} (${zoneOf(atMs)})`
   if (!hasRecords) return [`the journal has no records for ${time}${journalStartText(answer, nowMs)}`]
   const heading = [servers.length === 0 ? `no such server was in a pool at ${time}` : `at ${time}:`]
+  if (answer.verdict !== undefined) heading.push(printable(headlineOf(answer.verdict)))
   const agentTime = agent === undefined ? '' : formatTime(Date.parse(agent.at), nowMs)
   if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
   if (agent?.event === 'handed over')

@@ -1,13 +1,17 @@
-import { type AgentStatus, apiRequest, type CertificateReport } from '../api/index.ts'
+import { type AgentStatus, apiRequest, type CertificateReport, headlineOf } from '../api/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
 import { formatOf, print, printJson } from './output.ts'
-import { formatTable, printableLines, withoutQuoted } from './table.ts'
+import { formatTable, printable, printableLines, withoutQuoted } from './table.ts'
 
 export async function runStatus(options: ApiOptions): Promise<void> {
   const format = formatOf(options)
-  const status = await apiRequest(socketOf(options), 'GET /v1/status')
-  if (format === 'json') printJson(status)
-  else print(statusText(status))
+  const socket = socketOf(options)
+  const status = await apiRequest(socket, 'GET /v1/status')
+  // An older agent does not know this path.
+  const { verdict } = await apiRequest(socket, 'GET /v1/harm').catch(() => ({ verdict: undefined }))
+  if (format === 'json') return printJson({ verdict, ...status })
+  const firstLine = verdict && printable(`${headlineOf(verdict)} (harm: ${verdict.harm})`)
+  print([firstLine, statusText(status)].filter(Boolean).join('\n\n'))
 }
 
 export function statusText(status: AgentStatus): string {

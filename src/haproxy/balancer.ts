@@ -322,6 +322,13 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.reconciler.files.certificates
   }
 
+  /** Counts the requests that wait for a server of each pool now, and those that have ever waited. */
+  countWaiting(): Map<string, { readonly now: number; readonly ever: number }> {
+    const { door, reconciler } = this.#parts
+    const counts = (pool: string) => ({ now: door.countWaiting(pool), ever: door.countWaited(pool) })
+    return new Map(Object.keys(reconciler.layout.config.pools).map(pool => [pool, counts(pool)]))
+  }
+
   status(): BalancerStatus {
     const { control, reconciler, haproxyProcess, version, door } = this.#parts
     const passProblem = this.#lastFailure === undefined ? undefined : problemOf(this.#lastFailure)

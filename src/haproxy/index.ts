@@ -13,7 +13,13 @@ export {
 export { type BalancerConfig, dashboardOrigin, dashboardPath, socketPaths } from './config/config.ts'
 export { SECTIONS } from './config/sections.ts'
 export type { BalancerSettings, FrontendSettings, PoolSettings } from './config/schema.ts'
-export { type CountRequests, serverStatistics, requestCounter } from './drivers/queries.ts'
+export {
+  type CountRequests,
+  serverStatistics,
+  requestCounter,
+  type WorkerCounters,
+  workerCounters,
+} from './drivers/queries.ts'
 export {
   BindError,
   HaproxyMissingError,
@@ -24,7 +30,7 @@ export {
 } from './config/errors.ts'
 export type { CheckChange } from './apply/decisions.ts'
 export type { DriftReport } from './apply/drift.ts'
-export type { ServerStatistics } from './runtime/statistics.ts'
+export type { BackendCounters, ServerStatistics } from './runtime/statistics.ts'
 export type { Order, Preview } from './apply/reconciler.ts'
 export type { Cause, Receipt } from './apply/receipts.ts'
 export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'

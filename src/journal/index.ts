@@ -10,6 +10,7 @@ export type {
   AgentEntry,
   CommandEntry,
   JournalEntry,
+  JournalRecord,
   MemberEntry,
   RecordedMember,
   PoolServer,

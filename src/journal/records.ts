@@ -14,6 +14,7 @@ export const RECORD_KINDS = [
   'guard',
   'check',
   'agent',
+  'harm',
 ] as const
 
 export type RecordKind = (typeof RECORD_KINDS)[number]
@@ -153,7 +154,18 @@ export interface AgentEntry {
   readonly missing?: number
 }
 
+/** The headline of the site changed. The fields are those of the API's `Verdict`. */
+export interface HarmEntry {
+  readonly kind: 'harm'
+  readonly harm: 'none' | 'reserve' | 'users'
+  readonly trouble: string
+  readonly users: string
+  readonly detail: string
+  readonly sinceMs?: number | undefined
+}
+
 export type JournalEntry =
+  | HarmEntry
   | MemberEntry
   | ServiceEntry
   | ReceiptEntry

@@ -19,6 +19,7 @@ import type {
   Preview,
   Receipt,
   ServerStatus,
+  WorkerCounters,
 } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import { poolOf } from '../../pool/index.ts'
@@ -32,6 +33,7 @@ import { livenessOf, ServerView } from '../endpoints/servers.ts'
 import type { Discovery } from '../containers/discovery.ts'
 import type { Sites } from '../containers/sites.ts'
 import { copyAccessLog } from './copy-access-log.ts'
+import { TrafficMeter } from './traffic-meter.ts'
 import { TrafficCounts } from './traffic-counts.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { ACCESS_LOG } from '../services/logs.ts'
@@ -56,6 +58,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly file: DrainsFile
   readonly countRequests: BalancerForDrains['countRequests']
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  readonly workerCounters: () => Promise<WorkerCounters>
 }
 
 /** The balancer's settings, with the text of the user's template. */
@@ -71,6 +74,7 @@ const CAUSES_MAX = 32
 export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
+  readonly traffic: TrafficMeter
   readonly countRequests: BalancerForDrains['countRequests']
   /** @throws RuntimeSocketError */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
@@ -90,6 +94,7 @@ export class Balancing implements BalancerForDrains {
     this.countRequests = deps.countRequests
     this.serverStatistics = deps.serverStatistics
     this.drains = new BalancerDrains(this, deps)
+    this.traffic = new TrafficMeter({ ...deps, countWaiting: () => deps.balancer.countWaiting() })
   }
 
   /**
@@ -264,6 +269,7 @@ export async function startBalancing(
     file: new DrainsFile(join(config.state_dir, 'drains.json')),
     countRequests: haproxy.requestCounter(paths, clock),
     serverStatistics: () => haproxy.serverStatistics(paths, clock),
+    workerCounters: () => haproxy.workerCounters(paths, clock),
   })
   scope.defer(balancer.onReceipt(receipt => void balancing.recordStarts(receipt)))
   await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained

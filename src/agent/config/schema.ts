@@ -166,6 +166,12 @@ export const FileSchema = z.strictObject({
   event_handlers: listOf('takes a script', line.min(1))
     .prefault([])
     .describe("Serf's event handlers, `[FILTER=]SCRIPT`."),
+  on_harm: line
+    .min(1, 'must not be empty')
+    .optional()
+    .describe(
+      'Only on balancers: a shell command that runs when `harm` has changed for 10 s, such as a mail ([dashboard.md](dashboard.md)).',
+    ),
   stop_timeout: duration
     .optional()
     .describe(

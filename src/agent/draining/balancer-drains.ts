@@ -148,6 +148,16 @@ export class BalancerDrains {
     this.#poolAnswers.stopTurns()
   }
 
+  /** The drains in force, also of servers that are gone. */
+  active(): readonly DrainRecord[] {
+    return this.#records.active()
+  }
+
+  /** True if drained servers of the pool take traffic, because it has no other live server. */
+  isSuspendedIn(pool: string): boolean {
+    return this.#poolsWithSuspendedDrains.has(pool)
+  }
+
   markDrained(servers: readonly WantedServer[]): readonly WantedServer[] {
     if (this.#records.active().length === 0) return servers
     this.#updateSuspendedDrains()

@@ -2,7 +2,7 @@
 import type { Engine, SerfEvent } from '../../serf/index.ts'
 
 /** Muster's own queries. They are hidden from event handlers and from `GET /v1/events`. */
-const OWN_QUERIES = ['muster-drain', 'muster-drains', 'muster-why'] as const
+const OWN_QUERIES = ['muster-drain', 'muster-drains', 'muster-why', 'muster-harm'] as const
 type OwnQuery = (typeof OWN_QUERIES)[number]
 
 export function isOwnQuery(event: { readonly kind: string; readonly name?: string }): boolean {

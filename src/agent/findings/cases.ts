@@ -1,9 +1,9 @@
 /** Groups facts into cases. A finding and its sentence are about one case. */
-import type { DrainReport, HistoryRecord, WhySeverity } from '../../api/index.ts'
+import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
 import { type GuardReport, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { Warning } from '../sentences/codes.ts'
 import type { Code } from '../sentences/table.ts'
-import type { Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
+import type { DrainFacts, Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
 
 export interface Finding {
   readonly code: Code
@@ -21,7 +21,7 @@ export interface Case {
   readonly member?: MemberFacts | undefined
   readonly service?: ServiceFacts | undefined
   /** An operator's drain that is not undone. */
-  readonly drain?: DrainReport | undefined
+  readonly drain?: DrainFacts | undefined
   readonly pool?: PoolFacts
   /** The worst finding about a server in the pool. */
   readonly worstFinding?: Finding | undefined
@@ -134,7 +134,7 @@ function findDrain(
   { drains }: Facts,
   server?: ServerFacts,
   member?: MemberFacts,
-): DrainReport | undefined {
+): DrainFacts | undefined {
   return drains.find(
     drain =>
       !drain.takenBack &&

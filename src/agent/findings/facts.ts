@@ -19,6 +19,7 @@ import {
 } from '../../codec/index.ts'
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
 import type { GuardReport, Reason } from '../../pool/index.ts'
+import type { ServiceReason } from '../../supervisor/index.ts'
 import type { Endpoint } from '../endpoints/endpoints.ts'
 import type { BalancerProblem, Warning } from '../sentences/codes.ts'
 
@@ -84,11 +85,18 @@ export const SERVICE = row({
   probe: validOrUndefined(PROBE, 0),
   /** Why the previous instance failed, if `reason` does not say it. Older agents do not send it. */
   failure: validOrUndefined(text(), 0),
+  /** The last failure as a code, and the line of output that explains it. Older agents send neither. */
+  failureCode: validOrUndefined(text(SHORT_MAX) as JsonField<ServiceReason['code']>, 0),
+  errorLine: validOrUndefined(text(), 0),
 })
 export type ServiceFacts = RowOf<typeof SERVICE> & {
   readonly node: string
   /** The last lines of output, or those of a recent failure. Only of this host's services. */
   readonly lines?: readonly string[]
+}
+
+export function isWell({ state, isFrozen, failure }: ServiceFacts): boolean {
+  return state === 'ready' && !isFrozen && failure === undefined
 }
 
 export const POOL = row({
@@ -133,6 +141,8 @@ export type ServerFacts = RowOf<typeof SERVER> & {
   readonly balancer: string
   /** The name in HAProxy, such as `slot1`, if the template uses slots. */
   readonly slot?: string | undefined
+  /** The server's last requests on this balancer. */
+  readonly recent?: { readonly requests: number; readonly failed: number } | undefined
 }
 
 /** The facts that one agent knows without asking others. */
@@ -184,6 +194,9 @@ export interface ClusterFacts {
   readonly warnings: readonly Warning[]
 }
 
+/** A drain. If no other balancer was asked, some fields are missing. */
+export type DrainFacts = Omit<DrainReport, 'done' | 'balancers'> & Partial<DrainReport>
+
 /** All facts for a question, from all agents that have answered. */
 export interface Facts extends AgentFacts {
   /**
@@ -194,7 +207,7 @@ export interface Facts extends AgentFacts {
   /** True if the question is about a service of this host. */
   readonly isAboutService: boolean
   readonly members: readonly MemberFacts[]
-  readonly drains: readonly DrainReport[]
+  readonly drains: readonly DrainFacts[]
   /** Wall clock time in ms, for the age of drains and records. */
   readonly nowMs: number
   /** The journal's records about the search term or this node, the newest last. */

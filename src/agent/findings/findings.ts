@@ -43,7 +43,7 @@ export function missingServers(cases: readonly Case[]): Case[] {
 }
 
 /** A good state is reported only if it is the first finding. */
-function caseFindings(about: Case): Finding[] {
+export function caseFindings(about: Case): Finding[] {
   return applyRules(RULES, about).filter(({ severity }, index) => index === 0 || severity !== 'ok')
 }
 
@@ -112,6 +112,8 @@ function isNotableForNode(finding: Finding): boolean {
 function nameIn(warning: Warning): string | undefined {
   if (warning.code === 'key-mismatch') return warning.member ?? warning.ip
   if (isCertificateMessage(warning)) return warning.name
+  if (warning.code === 'requests-fail' || warning.code === 'requests-queue') return warning.pool
+  if (warning.code === 'other-balancer') return warning.balancer
   if (warning.code === 'name-claimed') return warning.name
   if (warning.code === 'container-labels') return warning.container
   return warning.code === 'change-waits' ? warning.outdated.join(', ') : undefined

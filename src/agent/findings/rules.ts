@@ -15,7 +15,7 @@ export const RECENT_MS = 10 * 60_000
 const FLAPS_MIN = 3
 const CRASHES_MIN = 3
 /** With fewer requests, the share of errors says nothing. */
-const REQUESTS_MIN = 20
+export const REQUESTS_MIN = 20
 const ERROR_SHARE_MIN = 0.1
 
 /** Codes for HAProxy's `check_status`. Other failures get the code `check-answer`. */
@@ -96,13 +96,15 @@ export function isFlappingInHaproxy(c: Case): boolean {
   return downs >= FLAPS_MIN && statusAgeMs < RECENT_MS
 }
 
+/** The last requests count most. Other balancers report only all requests since the server's start. */
 function hasErrors(c: Case): boolean {
   const { requests = 0, errors5xx = 0, connectErrors = 0 } = c.server?.traffic ?? {}
-  return (
-    isServing(c) &&
-    requests >= REQUESTS_MIN &&
-    (errors5xx + connectErrors) / requests >= ERROR_SHARE_MIN
-  )
+  const sinceStart = { requests, failed: errors5xx + connectErrors }
+  const recent = c.server?.recent
+  const counted = recent !== undefined && recent.requests >= REQUESTS_MIN ? recent : sinceStart
+  const isOften =
+    counted.requests >= REQUESTS_MIN && counted.failed / counted.requests >= ERROR_SHARE_MIN
+  return isServing(c) && sinceStart.failed > 0 && isOften
 }
 
 /** True if somebody took the server out of traffic by hand, and Muster has not restored it. */
@@ -251,11 +253,15 @@ export const NODE_RULES: readonly Rule[] = [
   ['journal', 'wrong', c => c.facts.journalProblem !== undefined],
   ['drift', 'ok', c => recentDrift(c)?.outcome === 'restored'],
   ['drift', 'wrong', c => recentDrift(c) !== undefined && recentDrift(c)?.outcome !== 'restored'],
+  ['other-balancer', 'wrong', hasWarning('other-balancer')],
+  ['no-requests', 'wrong', hasWarning('no-requests')],
   ['rolled-back', 'wished', hasWarning('rolled-back')],
 ]
 
 /** Minor problems of this node. They are listed after the problems of servers. */
 export const NODE_MINOR_RULES: readonly Rule[] = [
+  ['requests-queue', 'wrong', hasWarning('requests-queue')],
+  ['requests-fail', 'wrong', hasWarning('requests-fail')],
   ['warning', 'wrong', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
   ['container-labels', 'wished', hasWarning('container-labels', 'sites-without-key')],
   ['missing-setting', 'ok', c => (c.facts.balancer?.missingSettings.length ?? 0) > 0],

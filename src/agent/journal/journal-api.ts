@@ -1,4 +1,4 @@
-import type { HistoryPage, HistoryPools, HistoryQuery } from '../../api/index.ts'
+import type { HistoryPage, HistoryPools, HistoryQuery, Verdict } from '../../api/index.ts'
 import type { Journal, JournalQuery, PoolServer } from '../../journal/index.ts'
 import { matchesName, resolveServer, toNamedServer } from '../../pool/index.ts'
 
@@ -9,9 +9,11 @@ const TIME_MS_MAX = 8.64e15
 export async function historyOf(
   journal: Journal,
   query: HistoryQuery,
+  past?: { verdictAt(atMs: number): Promise<Verdict | undefined> },
 ): Promise<HistoryPage | HistoryPools> {
   const { at, subject } = query
-  if (at !== undefined) return await poolsOf(journal, at, subject)
+  if (at !== undefined)
+    return { ...(await poolsOf(journal, at, subject)), verdict: await past?.verdictAt(at) }
   if (subject === undefined) return await pageOf(journal, query)
   const servers = journal
     .pools()

@@ -104,6 +104,14 @@ export type Warning =
   | { readonly code: 'sites-without-key' }
   /** The engine does not tell which containers run. */
   | { readonly code: 'containers-unseen'; readonly problem: string }
+  /** Numbers of the last 10 s. */
+  | { readonly code: 'requests-fail'; readonly pool: string; readonly failed: number }
+  /** All servers of the pool have reached their `maxconn`. */
+  | { readonly code: 'requests-queue'; readonly pool: string; readonly queued: number }
+  /** The site was busy with `rate` requests a second, and suddenly gets none. */
+  | { readonly code: 'no-requests'; readonly rate: number }
+  /** Another balancer sees more harm than this one. */
+  | { readonly code: 'other-balancer'; readonly balancer: string; readonly trouble: string }
   | BalancerProblem
   /** A rollback to this generation of the configuration is in force. */
   | { readonly code: 'rolled-back'; readonly generation: number }

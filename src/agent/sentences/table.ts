@@ -174,6 +174,10 @@ export const FINDINGS = {
   'pool-below-minimum': `${POOL} and should have {pool.minServers} (min_servers)[: {poolProblem}]`,
   'pool-degraded': `${POOL}: {poolProblem}`,
   warning: '{warningSentence}',
+  'requests-fail': '{warningSentence}',
+  'requests-queue': '{warningSentence}',
+  'no-requests': '{warningSentence}',
+  'other-balancer': '{warningSentence}',
   'container-labels': '{warningSentence}',
   certificate: '{warningSentence}',
   'failed-members':
@@ -271,6 +275,14 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
   'sites-without-key': `host names in labels of containers count only for the balancer of this host, because agents ask each other only with a ring key; ${MAKE_KEY}`,
   'containers-unseen':
     'this agent cannot see which containers run now, and uses those that it knows: {problem}',
+
+  'requests-fail':
+    '{failed|request} for pool {pool} failed in the last 10 s; to see which: muster logs access',
+  'requests-queue':
+    'all servers of pool {pool} have reached their maxconn, and its queue has {queued|request}; add servers, or raise maxconn',
+  'no-requests':
+    'no request arrives, after {rate} a second before; check DNS, the firewall and the network in front of the balancers',
+  'other-balancer': '{balancer} reports: {trouble}',
 
   'certificate-valid':
     'the certificate {name} is valid until {until|utc}, on {balancers}[; Muster renews it at {renewal|utc}]',

@@ -99,7 +99,7 @@ export function valueAt(from: unknown, path: string): unknown {
 }
 
 /** Makes `a, b and c` from three names, and `a, b, c, d and 7 more` from a long list. */
-function joinNames(names: readonly string[]): string {
+export function joinNames(names: readonly string[]): string {
   if (names.length === 1) return `${names[0]}`
   const first = names.slice(0, Math.min(names.length, NAMES_MAX) - 1)
   const last = names.length > NAMES_MAX ? `${names.length - first.length} more` : names.at(-1)

@@ -3,14 +3,21 @@ import type { DrainReport, HistoryRecord } from '../../api/index.ts'
 import { type Clock, deferred, formatAddress } from '../../base/index.ts'
 import type { ServerStatus } from '../../haproxy/index.ts'
 import type { JournalQuery } from '../../journal/index.ts'
-import { memberOf, SERVER_NAME } from '../../pool/index.ts'
+import { appliesTo, memberOf, operatorOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { balancersIn, otherBalancers } from '../endpoints/balancers.ts'
 import { isHostLocal, readEndpoints } from '../endpoints/endpoints.ts'
-import type { AgentFacts, BalancerFacts, Facts, MemberFacts, ClusterFacts } from '../findings/facts.ts'
-import { unreadyPool } from '../findings/rules.ts'
+import type {
+  AgentFacts,
+  BalancerFacts,
+  DrainFacts,
+  Facts,
+  MemberFacts,
+  ClusterFacts,
+} from '../findings/facts.ts'
 import { toBalancerProblem } from '../sentences/codes.ts'
 import { localFacts } from './local-facts.ts'
+import { canBeAsked } from './other-agents.ts'
 import { askAgents, EVERYTHING } from './query.ts'
 import type { Sources } from './sources.ts'
 import { matchesMember, nameInJournal } from './subject.ts'
@@ -30,8 +37,8 @@ const NODE_RECORDS = ['receipt', 'command', 'guard', 'service'] as const
 
 /**
  * @param searchTerm a name or an address; undefined: this node, and all servers that it knows
- * @param isQuick probes no server, does not read the journal, reads the files only after an error,
- * and asks only members whose service is not ready
+ * @param isQuick probes no server, does not read the journal, and reads the files only after an
+ * error. Asks no other agent, but uses their last answers
  */
 export async function collectFacts(
   sources: Sources,
@@ -52,8 +59,10 @@ export async function collectFacts(
       ? { kinds: NODE_RECORDS }
       : { subject: nameInJournal(searchTerm, own.servers) }
   const [others, drains, records, balancerFacts] = await Promise.all([
-    isQuick ? askUnready(sources, members) : askOthers(sources, members, own, sharedName),
-    isQuick ? [] : readDrains(sources),
+    isQuick
+      ? [{ answers: sources.others.lastAnswers(), silent: [] }]
+      : askOthers(sources, members, own, sharedName),
+    isQuick ? localDrains(sources, own) : readDrains(sources),
     isQuick ? [] : readRecords(sources, recordQuery),
     readBalancerFacts(sources, isQuick),
   ])
@@ -117,13 +126,12 @@ function askOthers(
   const { serf, balancer } = sources
   const self = serf.local().name
   const readyNames = new Set(own.servers.filter(one => one.state === 'ready').map(one => one.name))
-  // Members without a tag such as `pool.web` serve no pool, or do not run Muster. They are not
-  // asked.
-  const hasPool = ({ tags }: SerfMember) => Object.keys(tags).some(key => key.startsWith('pool.'))
   const nodes = members
-    .filter(one => one.name !== self && one.status === 'alive' && hasPool(one))
+    .filter(one => one.name !== self && canBeAsked(one))
     .map(({ name }) => name)
-    .filter(name => members.length <= ASK_ALL_MAX || !readyNames.has(name))
+    .filter(
+      name => members.length <= ASK_ALL_MAX || !readyNames.has(name) || sources.others.hadTrouble(name),
+    )
   const balancers = balancer === undefined ? otherBalancers(serf) : []
   return Promise.all([
     askAgents(sources, nodes, searchTerm ?? EVERYTHING),
@@ -131,20 +139,24 @@ function askOthers(
   ])
 }
 
-/** Asks the members whose service is not ready for the reason. */
-async function askUnready(sources: Sources, members: readonly SerfMember[]) {
-  const self = sources.serf.local().name
-  const unready = members.filter(
-    member =>
-      member.name !== self && member.status === 'alive' && unreadyPool({ member }) !== undefined,
-  )
-  return [
-    await askAgents(
-      sources,
-      unready.map(({ name }) => name),
-      EVERYTHING,
-    ),
-  ]
+/** Returns the drains that this balancer has stored, with its own open requests. */
+function localDrains({ balancer }: Sources, { servers }: AgentFacts): DrainFacts[] {
+  return (balancer?.drains.active() ?? []).map(record => {
+    const drained = servers.filter(({ pool, name, address }) =>
+      appliesTo(record, toNamedServer(pool, name, address)),
+    )
+    return {
+      ...{ server: record.server, pool: record.pool, reason: record.reason, forced: record.forced },
+      by: operatorOf(record),
+      since: new Date(record.atMs).toISOString(),
+      takenBack: false,
+      sessions: drained.reduce((sum, { traffic }) => sum + (traffic?.sessions ?? 0), 0),
+      heldBack: record.forced
+        ? undefined
+        : drained.find(one => balancer?.drains.isSuspendedIn(one.pool))?.pool,
+      silent: [],
+    }
+  })
 }
 
 async function readDrains({ serf, clock, drains }: Sources): Promise<readonly DrainReport[]> {

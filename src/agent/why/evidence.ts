@@ -1,8 +1,9 @@
 /** Formats the facts behind the findings for the API. */
-import type { DrainReport, WhyEvidence, WhyFact } from '../../api/index.ts'
+import type { WhyEvidence, WhyFact } from '../../api/index.ts'
 import type { GuardReport } from '../../pool/index.ts'
 import type {
   BalancerFacts,
+  DrainFacts,
   Facts,
   MemberFacts,
   ProbeFacts,
@@ -112,7 +113,7 @@ function probeEvidence(about: string, seenBy: string, probe: ProbeFacts | undefi
   ]
 }
 
-function drainEvidence(node: string, drain: DrainReport): WhyEvidence {
+function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
   const { pool, by, since, reason, sessions, oldestMs, done, heldBack, silent } = drain
   const forced = drain.forced || undefined
   const facts = { pool, by, since, reason, forced, sessions, oldestMs, done, heldBack, silent }

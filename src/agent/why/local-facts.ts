@@ -52,6 +52,8 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
       lastLine: failure === undefined ? lastLines.findLast(line => line.trim() !== '') : undefined,
       failure:
         failure === undefined || failure.reason === reason ? undefined : toSentence(failure.reason),
+      failureCode: failure?.reason.code,
+      errorLine: failure?.reason.line,
       pool: endpoint?.pool,
       port: endpoint?.port,
       reason: reason && toSentence(reason),
@@ -94,6 +96,7 @@ async function serverFacts(
       why: reason.code,
       haproxyWeight: weight, // replaced in the next line if HAProxy has the server
       ...statisticsFor(statistics, server),
+      recent: balancer.traffic.lastRequestsOf(pool, formatAddress(server)),
       drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
       probe: await probeServer(sources, target, probeMs),
     }

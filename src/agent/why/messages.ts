@@ -1,6 +1,6 @@
 /** The Serf query `muster-why` and its answer as JSON. Serf limits answers to 1024 bytes. */
 import { decodeJson, encodeJson, valuesThatFit, INVALID, type JsonField } from '../../codec/index.ts'
-import { type AgentFacts, POOL, SERVER, SERVICE } from '../findings/facts.ts'
+import { type AgentFacts, isWell, POOL, SERVER, SERVICE } from '../findings/facts.ts'
 
 const SEARCH_TERM_BYTES_MAX = 256
 
@@ -16,7 +16,7 @@ export function decodeWhyRequest(payload: Uint8Array): string | undefined {
   return Buffer.byteLength(searchTerm) <= SEARCH_TERM_BYTES_MAX ? searchTerm : undefined
 }
 
-/** Servers in traffic come last, because the last rows are left out if not all rows fit. */
+/** Services that are well and servers in traffic come last, because the last rows are left out if not all rows fit. */
 export function encodeWhyAnswer({ services, servers, pools }: AgentFacts): Uint8Array {
   const worstFirst = servers.toSorted(
     (a, b) => Number(a.state === 'ready') - Number(b.state === 'ready'),
@@ -24,7 +24,11 @@ export function encodeWhyAnswer({ services, servers, pools }: AgentFacts): Uint8
   const toRows = <T>(kind: string, { write }: JsonField<T>, records: readonly T[]) =>
     records.map(record => [kind, ...(write(record) as unknown[])])
   const rows = [
-    ...toRows('s', SERVICE, services),
+    ...toRows(
+      's',
+      SERVICE,
+      services.toSorted((a, b) => Number(isWell(a)) - Number(isWell(b))),
+    ),
     ...toRows('p', POOL, pools),
     ...toRows('b', SERVER, worstFirst), // `b`: reported by a balancer
   ]

@@ -15,7 +15,7 @@ const RETRY_MS = PROBE_MS + 200
 /** Maximum number of queries answered at the same time, because each one probes servers. */
 const CONCURRENT_ANSWERS_MAX = 4
 /** A query contains the names of the agents that it asks. More names would not fit. */
-const AGENTS_MAX = 8
+export const AGENTS_MAX = 8
 /** This search term asks an agent for everything that it knows. */
 export const EVERYTHING = '*'
 

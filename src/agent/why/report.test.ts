@@ -5,6 +5,7 @@ import type { SerfMember } from '../../serf/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
 import { VirtualClock } from '../../../lab/testing/index.ts'
 import { evidenceOf } from './evidence.ts'
+import { OtherAgents } from './other-agents.ts'
 import { quickReport, whyReport } from './report.ts'
 import type { Sources } from './sources.ts'
 import { SERVER, withFacts, withRandomSentences } from '../../../lab/testing/sample-facts.ts'
@@ -81,11 +82,14 @@ function sources(...others: SerfMember[]): Sources {
       serf: serf as never,
       journal: { read: async () => ({ records: [] }) as never, problem: undefined },
     },
+    others: new OtherAgents({ serf: serf as never, clock, log: silentLog }),
     drains: async () => [],
     balancer: {
       status: () => STATUS,
       settings: () => ({ pools: [] }) as never,
       statisticsSinceStart: async () => [],
+      traffic: { lastRequestsOf: () => undefined } as never,
+      drains: { active: () => [] } as never,
     },
     certificates: () => [],
     fileProblem: async () => undefined,

@@ -43,6 +43,7 @@ export async function whyReport(sources: Sources, searchTerm: string | undefined
  * @returns `missing`: the servers that their pools should have, but do not have
  */
 export async function quickReport(sources: Sources) {
+  if (sources.balancer !== undefined) await sources.others.askUnready()
   const facts = await collectFacts(sources, undefined, { isQuick: true })
   // The finding `missing-setting` has the severity `ok`, but is a warning.
   const findings = findingsOf(facts).filter(one => one.severity !== 'ok' || isWarning(one))

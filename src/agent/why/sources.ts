@@ -5,12 +5,14 @@ import type { Engine } from '../../serf/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
 import type { Balancing } from '../balancing/balancing.ts'
 import type { BalancerProblem, CertificateMessage, Warning } from '../sentences/codes.ts'
+import type { OtherAgents } from './other-agents.ts'
 
 /** The parts of this agent that provide facts. */
 export interface Sources {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
+  readonly others: OtherAgents
   readonly hasJoinList: boolean
   readonly journal: Pick<Journal, 'read' | 'problem'>
   readonly services: () => readonly ServiceStatus[]
@@ -18,7 +20,9 @@ export interface Sources {
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>
   /** Undefined if this node is not a balancer. */
-  readonly balancer: Pick<Balancing, 'status' | 'settings' | 'statisticsSinceStart'> | undefined
+  readonly balancer:
+    | Pick<Balancing, 'status' | 'settings' | 'statisticsSinceStart' | 'traffic' | 'drains'>
+    | undefined
   /** Returns the error in the configuration files that prevents applying them, if any. */
   readonly fileProblem: () => Promise<BalancerProblem | undefined>
 }

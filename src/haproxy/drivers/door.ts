@@ -122,6 +122,11 @@ export class Door {
       .reduce((sum, { waiting }) => sum + waiting.size, 0)
   }
 
+  /** Counts the requests that have waited since the pool's socket was opened. */
+  countWaited(pool: string): number {
+    return [...this.#listeners.values()].find(one => one.pool.name === pool)?.waitedCount ?? 0
+  }
+
   /** Opens these pools' sockets, and closes all others. Logs an error if one does not open. */
   async setPools(pools: readonly DoorPool[]): Promise<void> {
     const paths = new Set(pools.map(({ path }) => path))
@@ -188,6 +193,7 @@ export class Door {
 class Listener {
   pool: DoorPool
   readonly waiting = new Set<HeldRequest>()
+  waitedCount = 0
   readonly #server: Server
   readonly #clock: Clock
   readonly #onWaiting: () => void
@@ -335,6 +341,7 @@ class Listener {
     const isFull = this.waiting.size >= this.pool.requestsMax || this.#memory.bytes > WAITING_BYTES_MAX
     if (isFull || receivedBytes + bodyBytes > REQUEST_BYTES_MAX) return this.#answer(held, 503)
     this.waiting.add(held)
+    this.waitedCount++
     request.on('data', (chunk: Buffer) => {
       receivedBytes += chunk.length
       this.#memory.bytes += chunk.length

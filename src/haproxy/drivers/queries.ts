@@ -1,7 +1,10 @@
 import type { Clock } from '../../base/index.ts'
 import {
+  type BackendCounters,
   type ServerStatistics,
+  parseBackends,
   parseStatistics,
+  SHOW_BACKENDS,
   SHOW_STATISTICS,
   statRows,
 } from '../runtime/statistics.ts'
@@ -26,6 +29,20 @@ export function serverStatistics(sockets: Sockets, clock: Clock): Promise<Server
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session =>
     parseStatistics(await session.command(SHOW_STATISTICS)),
   )
+}
+
+/** The counters of one worker. */
+export interface WorkerCounters {
+  readonly pid: number | undefined
+  readonly backends: readonly BackendCounters[]
+}
+
+/** Reads the counters of all backends in the current worker. @throws RuntimeSocketError */
+export function workerCounters(sockets: Sockets, clock: Clock): Promise<WorkerCounters> {
+  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => ({
+    pid: workerOf(await session.command('show info'))?.pid,
+    backends: parseBackends(await session.command(SHOW_BACKENDS)),
+  }))
 }
 
 /**

@@ -29,6 +29,39 @@ export function statisticsByServer(csv: string): Map<string, ServerStatistics> {
   return new Map(parseStatistics(csv).map(server => [`${server.backend}/${server.server}`, server]))
 }
 
+/** The counters of a backend in `show stat`. They restart at 0 with each reload. */
+export type BackendCounters = Readonly<ReturnType<typeof countersOf>>
+
+/** Shows all backends, without their servers. */
+export const SHOW_BACKENDS = 'show stat -1 2 -1'
+
+export function parseBackends(csv: string): BackendCounters[] {
+  return statRows(csv).map(countersOf)
+}
+
+function countersOf(row: StatRow) {
+  const count = (column: string) => numberIn(row(column))
+  const isHttp = row('mode') === 'http'
+  const answered = ['1xx', '2xx', '3xx', '4xx', '5xx', 'other'].map(kind => count(`hrsp_${kind}`))
+  const ended = count('stot') - count('scur')
+  return {
+    backend: row('pxname'),
+    /** Requests that have begun. In mode tcp: connections. */
+    requests: count('stot'),
+    /** Answers with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
+    errors: isHttp ? count('hrsp_5xx') : count('econ'),
+    /** Requests whose connection HAProxy has closed without an answer. No column counts them. */
+    unanswered: isHttp ? ended - answered.reduce((sum, one) => sum + one) : 0,
+    /** An answer that breaks off counts in both. Other events count in only one of them. */
+    responseErrors: count('eresp'),
+    serverAborts: count('srv_abrt'),
+    /** Requests that wait now, because the servers have reached their `maxconn`. */
+    queued: count('qcur'),
+    /** Average time until the answer began, ms, over the last 1024 requests. */
+    responseMs: count('rtime'),
+  }
+}
+
 /** Counts running and waiting requests and tunnels. */
 export function sessionsOn(server: ServerStatistics | undefined): number {
   return server === undefined ? 0 : server.traffic.sessions + server.traffic.queued

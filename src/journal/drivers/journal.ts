@@ -2,6 +2,7 @@ import {
   type Clock,
   deferred,
   JobQueue,
+  Listeners,
   type Log,
   messageOf,
   type Timer,
@@ -11,7 +12,7 @@ import { fitEntry } from '../fit-entry.ts'
 import { encodeLine } from '../line.ts'
 import { Pools } from '../pools.ts'
 import type { JournalPage, JournalQuery } from '../query.ts'
-import type { LastAgentEvent, AnyRecord, JournalEntry, PoolServer } from '../records.ts'
+import type { LastAgentEvent, AnyRecord, JournalEntry, JournalRecord, PoolServer } from '../records.ts'
 import { loadJournal } from './loading.ts'
 import { type PastPools, readPage, readPools } from './reading.ts'
 import { type JournalConfig, type OpenFile, openFile, SegmentWriter } from './segment-writer.ts'
@@ -77,6 +78,8 @@ export class Journal implements AsyncDisposable {
   #gap: Gap | undefined
   #writing: Promise<void> | undefined
   readonly #reads = new JobQueue()
+  /** Gets each new record, even if the disk is full. */
+  readonly listeners: Listeners<JournalRecord>
   #syncing: Promise<void> = Promise.resolve()
   #syncTimer: Timer | undefined
   #retryPause: Timer | undefined
@@ -85,6 +88,7 @@ export class Journal implements AsyncDisposable {
   constructor(config: JournalConfig, deps: JournalDeps) {
     this.#directory = config.directory
     this.#deps = deps
+    this.listeners = new Listeners('journal', deps.log)
     this.#writer = new SegmentWriter(config, deps.open ?? openFile)
   }
 
@@ -123,7 +127,9 @@ export class Journal implements AsyncDisposable {
     const at = this.#wallMs()
     try {
       for (const body of fitEntry(withoutSecrets(entry))) {
-        this.#enqueue({ index: this.#nextIndex++, at, kind: entry.kind, ...body } as AnyRecord)
+        const record = { index: this.#nextIndex++, at, kind: entry.kind, ...body } as JournalRecord
+        this.#enqueue(record)
+        this.listeners.notify(record)
       }
     } catch (failure) {
       const fields = { kind: entry.kind, reason: messageOf(failure) }

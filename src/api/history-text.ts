@@ -1,4 +1,4 @@
-import type { HistoryRecord } from '../api/index.ts'
+import type { HistoryRecord } from './history.ts'
 
 export interface RecordColumns {
   readonly who: string
@@ -57,6 +57,10 @@ const COLUMNS: Readonly<Record<string, (record: HistoryRecord) => Partial<Record
   check: ({ pool, server, before, after, reason }) => {
     const what = `${textOf(pool)}: ${textOf(server)} ${textOf(before)} → ${textOf(after)}`
     return { who: 'haproxy', what, why: textOf(reason), how: 'check' }
+  },
+  harm: ({ harm, trouble, users, detail }) => {
+    const what = `harm ${textOf(harm)}: ${textOf(trouble)} ${textOf(users)}`.trim()
+    return { who: 'muster', what, why: textOf(detail) }
   },
   agent: ({ node, event, version, pid, reason, missing }) => {
     if (event === 'gap')

@@ -1,0 +1,225 @@
+import type { Figures, TrafficHistory } from '../../api/index.ts'
+import { type Clock, groupBy } from '../../base/index.ts'
+import type {
+  BackendCounters,
+  Balancer,
+  ServerStatistics,
+  WorkerCounters,
+} from '../../haproxy/index.ts'
+import { poolOf } from '../../pool/index.ts'
+import { REQUESTS_MIN } from '../findings/rules.ts'
+
+interface MeterDeps {
+  readonly clock: Clock
+  readonly workerCounters: () => Promise<WorkerCounters>
+  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  readonly countWaiting: Balancer['countWaiting']
+}
+
+interface Counts {
+  readonly requests: number
+  readonly failed: number
+}
+
+/** The traffic between two readings of HAProxy's counters. */
+export interface Reading {
+  /** Wall clock time. */
+  readonly atMs: number
+  readonly site: Figures
+  readonly pools: Readonly<Record<string, PoolReading>>
+}
+
+interface PoolReading extends Figures {
+  /** The number of failed requests. Unlike `failed`, it is not divided by the time. */
+  readonly failedCount: number
+  readonly requestCount: number
+  /** Requests that wait because the servers are busy. */
+  readonly queued: number
+  /** True if a request has waited because the pool had no server. */
+  readonly hasWaited: boolean
+}
+
+interface ServerTraffic {
+  readonly figures: Figures
+  /** The counts of the last readings with requests, the newest first. */
+  readonly last: readonly (Counts & { readonly atMs: number })[]
+}
+
+/** HAProxy's mean covers 1,024 requests. With fewer than this in a second, it is minutes old. */
+const ANSWER_RATE_MIN = 10
+export const RECENT_READINGS = 10
+const SECONDS_KEPT = 600
+const TENS_KEPT = 360
+const DASHBOARD_BACKEND = 'muster-dashboard'
+
+/** Turns HAProxy's counters into figures for each second, and keeps those of the last hour. */
+export class TrafficMeter {
+  readonly #deps: MeterDeps
+  #worker: (WorkerCounters & { readonly atMs: number }) | undefined
+  #waiting: ReturnType<Balancer['countWaiting']> = new Map()
+  #statistics: { readonly byName: Map<string, ServerStatistics>; readonly atMs: number } | undefined
+  /** By `pool address`. */
+  #servers = new Map<string, ServerTraffic>()
+  #recent: Reading[] = []
+  #readingCount = 0
+  readonly #history = {
+    seconds: [] as TrafficHistory['seconds'][number][],
+    hour: [] as TrafficHistory['hour'][number][],
+    totals: {} as Record<string, Counts>,
+  }
+
+  constructor(deps: MeterDeps) {
+    this.#deps = deps
+  }
+
+  /** The last ten readings, the newest last. */
+  get recent(): readonly Reading[] {
+    return this.#recent
+  }
+
+  history(): TrafficHistory {
+    return this.#history
+  }
+
+  figuresOf(pool: string, address: string): Figures | undefined {
+    return this.#servers.get(`${pool} ${address}`)?.figures
+  }
+
+  /** Counts the requests of a server in the last 10 s. Of a quiet server, it counts its last 20. */
+  lastRequestsOf(pool: string, address: string): Counts | undefined {
+    const last = this.#servers.get(`${pool} ${address}`)?.last
+    return last && { requests: sumOf(last, 'requests'), failed: sumOf(last, 'failed') }
+  }
+
+  /**
+   * Reads the counters of all pools. Call this each second.
+   * @returns undefined for the first reading. @throws RuntimeSocketError
+   */
+  async read(): Promise<Reading | undefined> {
+    const { clock, countWaiting } = this.#deps
+    const [before, waitingBefore] = [this.#worker, this.#waiting]
+    const worker = { ...(await this.#readWorker()), atMs: clock.nowMs() }
+    const waiting = countWaiting()
+    this.#worker = worker
+    this.#waiting = waiting
+    if (before === undefined) return undefined
+    const seconds = Math.max(1, (worker.atMs - before.atMs) / 1_000)
+    const backends = worker.backends.filter(({ backend }) => backend !== DASHBOARD_BACKEND)
+    const pools = [...groupBy(backends, ({ backend }) => poolOf(backend))].map(([pool, ofPool]) => {
+      const counts = ofPool.map(one => countsSince(earlierOf(before, worker, one), one))
+      const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
+      const [queued, failedCount] = [sumOf(counts, 'queued'), sumOf(counts, 'failed')]
+      const hasWaited = now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0)
+      const figures = figuresOf(counts, seconds, now + queued)
+      const requestCount = sumOf(counts, 'requests')
+      return [pool, { ...figures, requestCount, failedCount, queued, hasWaited }] as const
+    })
+    const all = pools.map(([, figures]) => figures)
+    const site = figuresOf(all, 1, sumOf(all, 'waiting'))
+    const reading = { atMs: Math.round(clock.wallMs()), site, pools: Object.fromEntries(pools) }
+    this.#keep(reading)
+    return reading
+  }
+
+  /** Reads the counters of all servers, which takes longer. @throws RuntimeSocketError */
+  async readServers(): Promise<void> {
+    const { clock, serverStatistics } = this.#deps
+    const all = await serverStatistics()
+    const nameOf = ({ backend, server }: ServerStatistics) => `${backend}/${server}`
+    const [before, atMs] = [this.#statistics, clock.nowMs()]
+    this.#statistics = { byName: new Map(all.map(one => [nameOf(one), one])), atMs }
+    if (before === undefined) return
+    const groups = groupBy(all, ({ backend, address }) => `${poolOf(backend)} ${address}`)
+    const servers = [...groups].map(([key, group]): [string, ServerTraffic] => {
+      const counts = group.map(one => serverCountsSince(before.byName.get(nameOf(one)), one))
+      const figures = figuresOf(counts, (atMs - before.atMs) / 1_000, sumOf(counts, 'queued'))
+      const newest = { requests: sumOf(counts, 'requests'), failed: sumOf(counts, 'failed'), atMs }
+      const last = [newest, ...(this.#servers.get(key)?.last ?? [])].filter(one => one.requests > 0)
+      const isNeeded = (one: (typeof last)[number], index: number) =>
+        atMs - one.atMs < RECENT_READINGS * 1_000 ||
+        sumOf(last.slice(0, index), 'requests') < REQUESTS_MIN
+      return [key, { figures, last: last.filter(isNeeded) }]
+    })
+    this.#servers = new Map(servers)
+  }
+
+  /**
+   * `unanswered` is a difference of counters, which HAProxy's threads change while they are read. So
+   * it can be wrong for a moment. A rise counts only after two more readings, and a fall never does.
+   */
+  async #readWorker(): Promise<WorkerCounters> {
+    for (let tries = 1; ; tries++) {
+      const worker = await this.#deps.workerCounters()
+      const before = (one: BackendCounters) => earlierOf(this.#worker, worker, one)?.unanswered ?? 0
+      if (tries < 3 && worker.backends.some(one => one.unanswered > before(one))) continue
+      const corrected = (one: BackendCounters) => ({
+        ...one,
+        unanswered: Math.max(one.unanswered, before(one)),
+      })
+      return { ...worker, backends: worker.backends.map(corrected) }
+    }
+  }
+
+  #keep(reading: Reading): void {
+    const { seconds, hour, totals } = this.#history
+    const { atMs, site, pools } = reading
+    this.#recent = [...this.#recent, reading].slice(-RECENT_READINGS)
+    if (seconds.push({ atMs, ...site }) > SECONDS_KEPT) seconds.shift()
+    if (++this.#readingCount % 10 === 0) {
+      const ten = seconds.slice(-10)
+      const figures = figuresOf(ten, 10, Math.max(...ten.map(({ waiting }) => waiting)))
+      if (hour.push({ atMs, ...figures }) > TENS_KEPT) hour.shift()
+    }
+    const withTotals = Object.entries(pools).map(([pool, { requestCount, failedCount }]) => {
+      const { requests = 0, failed = 0 } = totals[pool] ?? {}
+      return [pool, { requests: requests + requestCount, failed: failed + failedCount }] as const
+    })
+    this.#history.totals = Object.fromEntries(withTotals)
+  }
+}
+
+/** Finds the earlier counters of a backend. There are none after a reload, because a new worker counts from 0. */
+function earlierOf(
+  before: WorkerCounters | undefined,
+  now: WorkerCounters,
+  { backend }: BackendCounters,
+) {
+  return before?.pid === now.pid ? before?.backends.find(one => one.backend === backend) : undefined
+}
+
+function countsSince(before: BackendCounters | undefined, now: BackendCounters) {
+  const since = (name: Exclude<keyof BackendCounters, 'backend'>) =>
+    Math.max(0, now[name] - (before?.[name] ?? 0))
+  const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
+  const failed = since('errors') + since('unanswered') + brokenOff
+  return { requests: since('requests'), failed, queued: now.queued, answerMs: now.responseMs }
+}
+
+function serverCountsSince(earlier: ServerStatistics | undefined, { traffic }: ServerStatistics) {
+  const isReloaded = earlier === undefined || earlier.traffic.requests > traffic.requests
+  const since = (name: 'requests' | 'errors5xx' | 'connectErrors' | 'responseErrors') =>
+    Math.max(0, traffic[name] - (isReloaded ? 0 : earlier.traffic[name]))
+  const failed = since('errors5xx') + since('connectErrors') + since('responseErrors')
+  return { requests: since('requests'), failed, queued: traffic.queued, answerMs: traffic.responseMs }
+}
+
+function figuresOf(
+  parts: readonly Omit<Figures, 'waiting'>[],
+  seconds: number,
+  waiting: number,
+): Figures {
+  const perSecond = (count: number) => Math.round((count / seconds) * 10) / 10
+  const requests = perSecond(sumOf(parts, 'requests'))
+  const timed = parts.filter(({ answerMs }) => answerMs !== undefined)
+  const totalMs = timed.reduce((sum, one) => sum + one.requests * (one.answerMs ?? 0), 0)
+  const hasTime = requests >= ANSWER_RATE_MIN && sumOf(timed, 'requests') > 0
+  const answerMs = hasTime ? Math.round(totalMs / sumOf(timed, 'requests')) : undefined
+  return { requests, failed: perSecond(sumOf(parts, 'failed')), waiting, answerMs }
+}
+
+export function sumOf<K extends string>(
+  list: readonly Readonly<Record<K, number>>[],
+  field: K,
+): number {
+  return list.reduce((sum, one) => sum + one[field], 0)
+}

@@ -1,0 +1,108 @@
+import { type Harm, headlineOf, type Verdict } from '../../api/index.ts'
+import { type Clock, type Log, messageOf } from '../../base/index.ts'
+import { runScript } from '../../handlers/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import { quoteLine } from '../sentences/to-sentence.ts'
+import { rankOf } from './harm.ts'
+
+interface OnHarmDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly node: string
+  readonly journal: Pick<Journal, 'append' | 'read'>
+  /** The setting `on_harm` that is in force. */
+  readonly command: () => string | undefined
+}
+
+/** A single failed request counts for 10 s. It must not wake anybody, so this is a little more. */
+const HOLD_MS = 10_500
+const RUN_MS_MAX = 30_000
+/** A command that fails runs again after a minute, because the network may have been the trouble. */
+const RETRY_MS = 60_000
+const ATTEMPTS_MAX = 5
+const ACTOR = 'on_harm'
+
+/** Runs the command `on_harm` when the harm has changed for 10 s. One command runs at a time. */
+export class OnHarm {
+  readonly #deps: OnHarmDeps
+  /** The harm that the command was told last. */
+  #told: Harm = 'none'
+  /** Since when the harm is higher (1) or lower (-1) than `#told`. */
+  #change = { sign: 0, sinceMs: 0, attempts: 0 }
+  #notBeforeMs = 0
+  #script: ReturnType<typeof runScript> | undefined
+
+  constructor(deps: OnHarmDeps) {
+    this.#deps = deps
+  }
+
+  /** Reads what the previous agent has told, so that the end of its trouble is told, too. */
+  async load(): Promise<void> {
+    const { records } = await this.#deps.journal.read({ kinds: ['command'], subject: ACTOR, limit: 20 })
+    const last = records.findLast(
+      one => one.kind === 'command' && one.actor === ACTOR && one.outcome === 'done',
+    )
+    const told = last?.kind === 'command' ? last.why?.code : undefined
+    if (told === 'reserve' || told === 'users') this.#told = told
+  }
+
+  /** Call this each second. */
+  update(verdict: Verdict): void {
+    const nowMs = this.#deps.clock.nowMs()
+    const sign = Math.sign(rankOf(verdict) - rankOf({ harm: this.#told }))
+    if (sign !== this.#change.sign) this.#change = { sign, sinceMs: nowMs, attempts: 0 }
+    const isDue = sign !== 0 && nowMs - this.#change.sinceMs >= HOLD_MS && nowMs >= this.#notBeforeMs
+    const command = this.#deps.command()
+    if (isDue && command !== undefined && this.#script === undefined) void this.#run(command, verdict)
+  }
+
+  stop(): void {
+    this.#script?.kill('SIGKILL')
+  }
+
+  async #run(command: string, verdict: Verdict): Promise<void> {
+    const { clock, log, journal } = this.#deps
+    const startedMs = clock.nowMs()
+    const problem = await this.#runScript(command, verdict)
+    const { harm } = verdict
+    const tookMs = Math.round(clock.nowMs() - startedMs)
+    const entry = { actor: ACTOR, command: `harm: ${harm}`, tookMs, why: { code: harm } }
+    journal.append({ kind: 'command', ...entry, outcome: problem ?? 'done' })
+    const isLast = problem === undefined || ++this.#change.attempts >= ATTEMPTS_MAX
+    if (problem !== undefined)
+      log.error(
+        { problem, willRetry: !isLast },
+        'the command on_harm failed, so nobody may know of the harm',
+      )
+    this.#notBeforeMs = isLast ? 0 : clock.nowMs() + RETRY_MS
+    if (!isLast) return
+    this.#told = harm
+    this.#change = { sign: 0, sinceMs: 0, attempts: 0 }
+  }
+
+  /** @returns what went wrong */
+  async #runScript(command: string, verdict: Verdict): Promise<string | undefined> {
+    const { clock, node } = this.#deps
+    const oneLine = (text: string) => text.replaceAll(/\p{C}/gu, ' ')
+    const [headline, detail] = [oneLine(headlineOf(verdict)), oneLine(verdict.detail)]
+    const env = {
+      ...{ HARM: verdict.harm, HARM_BEFORE: this.#told, HARM_NODE: node },
+      ...{ HARM_HEADLINE: headline, HARM_DETAIL: detail },
+    }
+    const json = { text: `${node}: ${headline} ${detail}`.trim(), harm: verdict.harm, node }
+    const script = runScript({ script: command, env, input: Buffer.from(`${JSON.stringify(json)}\n`) })
+    this.#script = script
+    const timer = clock.after(RUN_MS_MAX, () => script.kill('SIGKILL'))
+    try {
+      const { exitStatus, output } = await script.ended
+      if (exitStatus === 0) return undefined
+      const how = exitStatus === undefined ? 'killed; it has 30 s at most' : `exit status ${exitStatus}`
+      return [how, quoteLine(Buffer.from(output).toString())].filter(Boolean).join(': ')
+    } catch (failure) {
+      return messageOf(failure)
+    } finally {
+      timer.cancel()
+      this.#script = undefined
+    }
+  }
+}

@@ -1,0 +1,99 @@
+import {
+  NotFoundError,
+  type SiteMoment,
+  type SiteReport,
+  type SiteServer,
+  type TrafficSample,
+  type Verdict,
+} from '../../api/index.ts'
+import { groupBy } from '../../base/index.ts'
+import type { Journal, PoolServer } from '../../journal/index.ts'
+import { Timeline } from './timeline.ts'
+
+/** Limits for the memory, together about 15 MB. Older times come from the journal. */
+const VERDICTS_MAX = 7_200
+const ROWS_MAX = 40_000
+/** The figures of servers are kept only for every tenth second. */
+const TRAFFIC_PAUSE_MS = 10_000
+/** A record for each failed request would push all others out of the journal. */
+const NUMBERS_PAUSE_MS = 60_000
+
+/** Remembers what the dashboard has shown: all of it in memory, and the headlines also in the journal. */
+export class Past {
+  readonly #journal: Journal
+  readonly #verdicts = new Timeline<Verdict>(VERDICTS_MAX)
+  readonly #reports = new Timeline<SiteReport>(ROWS_MAX)
+  readonly #traffic = new Timeline<TrafficSample>(2 * ROWS_MAX)
+  #keys = { verdict: '', report: '' }
+  #trafficAtMs = 0
+  #recorded: { readonly verdict: Verdict; readonly atMs: number } | undefined
+
+  constructor(journal: Journal) {
+    this.#journal = journal
+  }
+
+  add({ atMs, site }: SiteMoment): void {
+    // Sentences have ages, so they change each second. They alone are no reason for a new copy.
+    const isLeftOut = (key: string) => key === 'verdict' || key === 'sentence'
+    const report = JSON.stringify(site, (key, value: unknown) => (isLeftOut(key) ? undefined : value))
+    const verdict = JSON.stringify(site.verdict)
+    const rows =
+      site.pools.flatMap(pool => pool.servers).length + site.changes.length + site.routes.length
+    if (report !== this.#keys.report) this.#reports.add(atMs, site, rows)
+    if (verdict !== this.#keys.verdict) this.#verdicts.add(atMs, site.verdict)
+    this.#keys = { verdict, report }
+  }
+
+  addTraffic(sample: TrafficSample): void {
+    if (Math.abs(sample.atMs - this.#trafficAtMs) < TRAFFIC_PAUSE_MS) return
+    this.#trafficAtMs = sample.atMs
+    this.#traffic.add(sample.atMs, sample, 1 + Object.keys(sample.servers ?? {}).length)
+  }
+
+  /** Writes a new headline to the journal. @param isNotable false for the steps of a normal start */
+  record(verdict: Verdict, atMs: number, isNotable: boolean): void {
+    const { harm, trouble, users, detail, sinceMs } = verdict
+    const last = this.#recorded?.verdict
+    const isSame = harm === last?.harm && trouble === last.trouble
+    const isTooSoon = atMs - (this.#recorded?.atMs ?? 0) < NUMBERS_PAUSE_MS
+    if (!isNotable || (isSame && (users === last.users || isTooSoon))) return
+    this.#recorded = { verdict, atMs }
+    this.#journal.append({ kind: 'harm', harm, trouble, users, detail, sinceMs })
+  }
+
+  /** Returns the headline of a time. Of the time before this agent's start, it knows only the notable ones. */
+  async verdictAt(atMs: number): Promise<Verdict | undefined> {
+    const known = this.#verdicts.at(atMs)
+    if (known !== undefined) return known
+    const [record] = (await this.#journal.read({ kinds: ['harm'], untilMs: atMs, limit: 1 })).records
+    if (record?.kind !== 'harm') return undefined
+    const { harm, trouble, users, detail, sinceMs } = record
+    return { harm, trouble, users, detail, sinceMs }
+  }
+
+  /** @param now gives the parts that the journal does not have. @throws NotFoundError */
+  async momentAt(atMs: number, now: SiteReport): Promise<SiteMoment> {
+    const verdict = await this.verdictAt(atMs)
+    if (verdict === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
+    const report = this.#reports.at(atMs) ?? (await this.#reportInJournal(atMs, now))
+    return { atMs, site: { ...report, verdict }, traffic: this.#traffic.at(atMs) }
+  }
+
+  async #reportInJournal(atMs: number, now: SiteReport): Promise<SiteReport> {
+    const byPool = groupBy((await this.#journal.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
+    const names = new Set([...now.pools.map(({ name }) => name), ...byPool.keys()])
+    const pools = [...names].map(name => ({
+      name,
+      servers: (byPool.get(name) ?? []).map(toSiteServer),
+    }))
+    const changes = now.changes.filter(change => change.atMs <= atMs)
+    return { ...now, balancers: [{ name: now.node }], problems: [], jobs: [], pools, changes }
+  }
+}
+
+function toSiteServer({ pool, server, address, state, reason }: PoolServer): SiteServer {
+  const id = `${pool}/${server.split(':')[0]}:${address.split(':').at(-1)}`
+  const shown = state === 'ready' ? 'ready' : state === 'drain' ? 'draining' : 'out'
+  const note = state === 'ready' ? '' : reason
+  return { id, name: server, address, state: shown, needsLook: state === 'down', note }
+}

@@ -1,0 +1,195 @@
+/** Makes the parts of the site's report from the facts and findings of `muster doctor`. */
+import type { SiteBalancer, SiteJob, SitePool, SiteRoute, SiteServer } from '../../api/index.ts'
+import { formatAddress, formatCount, groupBy, parseHostPort } from '../../base/index.ts'
+import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
+import { type Case, type Finding, makeCases, poolsOf } from '../findings/cases.ts'
+import type { DrainFacts, Facts } from '../findings/facts.ts'
+import { caseFindings } from '../findings/findings.ts'
+import { sentenceOf } from '../findings/sentence.ts'
+import type { CertificateMessage } from '../sentences/codes.ts'
+import { joinNames } from '../sentences/to-sentence.ts'
+import type { HarmMessage } from './other-balancers.ts'
+import { noteOf } from './troubles.ts'
+
+const NO_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
+const byName = new Intl.Collator('en', { numeric: true }).compare
+
+/** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
+export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): SitePool[] {
+  const cases = makeCases(facts).filter(one => one.server !== undefined || isMissing(one))
+  const pairs = cases.flatMap(one => [...new Set(poolsOf(one))].map(pool => ({ pool, one })))
+  const byPool = groupBy(pairs, ({ pool }) => pool)
+  return pools.map(({ name: pool, staticServers }) => {
+    const ofMembers = (byPool.get(pool) ?? []).map(({ one }) => serverFor(pool, one, canAskOthers))
+    const ofTemplate = staticServers.map(
+      ({ name, state, ...address }): SiteServer => ({
+        ...{ id: `${pool}/${name}`, name, address: formatAddress(address) },
+        state: state === 'ready' ? 'ready' : 'out',
+        ...{ needsLook: state === 'down', note: state === 'ready' ? '' : `is ${state}` },
+        unreachable: 'The template lists this server. It has no agent.',
+      }),
+    )
+    // While a service changes its port, HAProxy can still have the old server with the same id.
+    const unique = new Map(
+      [...ofTemplate, ...ofMembers.toReversed()].map(server => [server.id, server]),
+    )
+    return { name: pool, servers: [...unique.values()].sort((a, b) => byName(a.name, b.name)) }
+  })
+}
+
+function isMissing({ member, service }: Case): boolean {
+  return member?.status !== 'left' && service?.state !== 'ready'
+}
+
+export function idOf(pool: string, { name, server, service, member }: Case): string {
+  const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
+  const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
+  return `${pool}/${member?.name ?? name}${port === undefined ? '' : `:${port}`}`
+}
+
+function serverFor(pool: string, about: Case, canAskOthers: boolean): SiteServer {
+  const { name, server, member, drain } = about
+  const findings = caseFindings(about)
+  const wrong = findings.find(({ severity }) => severity === 'wrong')
+  const notable = wrong ?? findings.find(({ severity }) => severity === 'wished')
+  const state = stateOf(about)
+  const left = server?.traffic?.sessions ?? 0
+  const calmNote =
+    state === 'ready' ? '' : `${state}${left > 0 ? `, ${formatCount(left, 'request')} left` : ''}`
+  return {
+    ...{ id: idOf(pool, about), name, member: member?.name, address: server?.address },
+    state: drain === undefined || state === 'ready' ? state : 'drained',
+    needsLook: wrong !== undefined,
+    note: wrong === undefined ? calmNote : noteOf(wrong),
+    sentence: notable && sentenceOf(notable),
+    unreachable: whyUnreachable(about, canAskOthers),
+  }
+}
+
+function stateOf({ server, drain }: Case): SiteServer['state'] {
+  if (server?.state === 'ready') return 'ready'
+  if (drain !== undefined) return 'drained'
+  return server?.state === 'drain' && server.why !== 'held-out' ? 'draining' : 'out'
+}
+
+function whyUnreachable({ member, facts }: Case, canAskOthers: boolean): string | undefined {
+  if (member?.status !== 'alive') return 'Its agent does not answer.'
+  if (member.endpoints.some(({ state }) => state === 'plain'))
+    return 'It is a plain Serf member, without Muster.'
+  return canAskOthers || member.name === facts.node ? undefined : NO_KEY
+}
+
+/** Returns the `id` of the server that a finding is about. */
+export function serverOf({ about }: Finding): string | undefined {
+  const subject = about.worstFinding?.about ?? about
+  const [pool] = poolsOf(subject)
+  return pool === undefined ? undefined : idOf(pool, subject)
+}
+
+/** Says who takes the requests of a server that is out. */
+export function whoCarries(pools: readonly SitePool[], id: string | undefined): string {
+  const servers = pools.find(pool =>
+    pool.servers.some(one => one.id === id && one.state !== 'ready'),
+  )?.servers
+  const names = (servers ?? []).filter(({ state }) => state === 'ready').map(({ name }) => name)
+  if (names.length === 0) return ''
+  const subject = names.length > 3 ? `${names.length} other servers` : joinNames(names)
+  return `${subject} ${names.length === 1 ? 'carries' : 'carry'} the traffic.`
+}
+
+/** Sums up a site without trouble. */
+export function calmSummary(pools: readonly SitePool[]): string {
+  const servers = pools.flatMap(pool => pool.servers)
+  const ready = servers.filter(({ state }) => state === 'ready').length
+  const drained = [
+    ...new Set(servers.filter(({ state }) => state === 'drained').map(({ name }) => name)),
+  ]
+  const wanted =
+    drained.length === 0
+      ? ''
+      : ` ${joinNames(drained)} ${drained.length === 1 ? 'is' : 'are'} drained on purpose.`
+  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${wanted}`
+}
+
+export function balancersFor({ node, members }: Facts, all: readonly HarmMessage[]): SiteBalancer[] {
+  const others = members.filter(
+    one => one.tags['role'] === 'balancer' && one.name !== node && one.status !== 'left',
+  )
+  return [{ name: node, status: 'alive' }, ...others.toSorted((a, b) => byName(a.name, b.name))].map(
+    ({ name, status }) => {
+      if (status === 'failed') return { name, problem: 'is not heard' }
+      const isDown = all.some(({ balancer, effect }) => balancer === name && effect === 'down')
+      return isDown ? { name, problem: 'HAProxy is down' } : { name }
+    },
+  )
+}
+
+export function addressesFor({ frontends }: BalancerSettings): string[] {
+  const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
+  return binds.map(bind => bind.split(' ')[0] as string) // parameters can follow the address
+}
+
+export function routesFor(
+  { frontends }: BalancerSettings,
+  certificates: readonly CertificateMessage[],
+): SiteRoute[] {
+  const routes = Object.values(frontends).flatMap(({ routes, pool, tls }) => {
+    const endOf = (host: string | undefined) => {
+      const wildcard = host?.replace(/^[^.]+/, '*')
+      const files = tls?.certificates ?? []
+      const { until } =
+        certificates.find(({ name }) => name === host || name === wildcard) ??
+        // The names in the user's own files are not known here, so only a single file is sure to fit.
+        certificates.find(({ name }) => files.length === 1 && name === files[0]) ??
+        {}
+      return until === undefined ? undefined : Date.parse(until)
+    }
+    const isRouted = (name: string) =>
+      routes.some(({ host, path }) => path === null && host.includes(name))
+    const others =
+      pool == null ? [] : [...(tls?.hosts ?? []).filter(name => !isRouted(name)), undefined]
+    return [
+      ...routes.flatMap(({ host: hosts, path, pool }) =>
+        (hosts.length === 0 ? [undefined] : hosts).map(host => ({
+          host,
+          path: path ?? undefined,
+          pool,
+        })),
+      ),
+      ...others.map(host => ({ host, pool: pool as string })),
+    ].map(route => ({ ...route, certificateEndMs: endOf(route.host) }))
+  })
+  return [...new Map(routes.map(route => [JSON.stringify(route), route])).values()]
+}
+
+/** Lists the drains of operators, and the services that stop or start on purpose. */
+export function jobsFor({ drains, services }: Facts): SiteJob[] {
+  const isChanging = services.filter(
+    ({ state, failure, isFrozen }) =>
+      (state === 'stopping' || state === 'starting') && failure === undefined && !isFrozen,
+  )
+  const restarts = isChanging.map(({ name, node, state }) =>
+    state === 'stopping'
+      ? { title: `Stopping ${name} on ${node}`, note: 'it finishes its open requests first' }
+      : { title: `Starting ${name} on ${node}`, note: 'it gets requests when it is ready' },
+  )
+  return [...drains.map(drainJob), ...restarts]
+}
+
+function drainJob({ server, pool, by, reason, sessions, heldBack }: DrainFacts): SiteJob {
+  const isDone = sessions === 0 && heldBack === undefined
+  const progress =
+    heldBack === undefined ? `${formatCount(sessions, 'request')} left` : 'still in traffic'
+  const query = new URLSearchParams({ server, ...(pool === undefined ? {} : { pool }) })
+  return {
+    title: isDone ? `${server} is drained` : `Draining ${server}`,
+    note: `${isDone ? '' : `${progress}; `}by ${by}${reason === undefined ? '' : `: “${reason}”`}`,
+    progress: isDone ? 1 : undefined,
+    stop: {
+      label: 'Take it back',
+      command: `muster drain --undo ${server}${pool === undefined ? '' : ` --pool ${pool}`}`,
+      method: 'DELETE',
+      path: `/v1/drain?${query.toString()}`,
+    },
+  }
+}

@@ -1,0 +1,329 @@
+import type {
+  SiteBackend,
+  SiteEvent,
+  SiteJob,
+  SiteMoment,
+  SiteReport,
+  TrafficHistory,
+  TrafficSample,
+  Verdict,
+} from '../../api/index.ts'
+import { Listeners, messageOf, MusterError, type Scope, sleep } from '../../base/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import type { Supervisor } from '../../supervisor/index.ts'
+import type { Balancing } from '../balancing/balancing.ts'
+import { type Reading, sumOf } from '../balancing/traffic-meter.ts'
+import type { AgentConfig } from '../config/index.ts'
+import type { Finding } from '../findings/cases.ts'
+import type { Facts } from '../findings/facts.ts'
+import { findingsOf } from '../findings/findings.ts'
+import { sentenceOf } from '../findings/sentence.ts'
+import type { Warning } from '../sentences/codes.ts'
+import { collectFacts } from '../why/collect.ts'
+import type { Sources } from '../why/sources.ts'
+import { CHANGE_KINDS, Changes } from './changes.ts'
+import { type BalancerHarm, HarmTracker, isHurt, NO_HARM, rankOf } from './harm.ts'
+import { OnHarm } from './on-harm.ts'
+import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
+import { Past } from './past.ts'
+import * as report from './report.ts'
+import { type Trouble, troublesOf } from './troubles.ts'
+import { verdictOf } from './verdict.ts'
+
+export interface SiteDeps {
+  readonly sources: Sources
+  readonly balancing: Balancing
+  readonly supervisor: Supervisor
+  readonly journal: Journal
+  /** The configuration in force. */
+  readonly config: () => AgentConfig
+  /** False without a ring key. */
+  readonly canAskOthers: boolean
+  readonly deploys: () => readonly SiteJob[]
+}
+
+/** Changes often come together. This pause makes one pass of them. */
+const PASS_PAUSE_MS = 50
+/** Work for all servers is done each second for up to this many servers, and less often for more. */
+const SERVERS_PER_SECOND = 40
+const QUIET_PASS_SECONDS = 10
+/** How old the answer of an agent with a trouble may be, with and without an open page. */
+const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
+/** `muster top` does not keep a stream open. After its request, the site counts as watched for this long. */
+const WATCHED_MS = 3_000
+/** After this time, even a trouble without a known cause goes into the journal. */
+const NOTABLE_MS = 10_000
+const PROBLEMS_MAX = 20
+
+/** Keeps the report of the whole site up to date: observe the facts, judge the harm, tell everybody. */
+export class Site implements SiteBackend {
+  readonly past: Past
+  readonly #deps: SiteDeps
+  readonly #tracker = new HarmTracker()
+  readonly #changes = new Changes()
+  readonly #others: OtherBalancers
+  readonly #onHarm: OnHarm
+  readonly #listeners: Listeners<SiteEvent>
+  #own: BalancerHarm = NO_HARM
+  #moment: SiteMoment | undefined
+  #momentJson = ''
+  #sample: TrafficSample | undefined
+  #watchers = 0
+  #askedAtMs = Number.NEGATIVE_INFINITY
+  #failedReadings = 0
+  /** Members with a server that fails its checks. */
+  #downMembers = new Set<string>()
+  #passes: Promise<void> | undefined
+  #isPassRequested = false
+  #isStopped = false
+
+  constructor(deps: SiteDeps) {
+    const { clock, log, serf } = deps.sources
+    const { journal, config } = deps
+    this.#deps = deps
+    this.past = new Past(journal)
+    this.#others = new OtherBalancers({ serf, clock }, () => this.wake())
+    this.#onHarm = new OnHarm({
+      clock,
+      log,
+      journal,
+      node: serf.local().name,
+      command: () => config().on_harm,
+    })
+    this.#listeners = new Listeners('site', log)
+  }
+
+  /** @param isHandover tells at the end whether another agent will follow */
+  async start(scope: Scope, isHandover: () => boolean): Promise<void> {
+    const { sources, balancing, supervisor, journal } = this.#deps
+    const wake = () => this.wake()
+    for (const record of (await journal.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
+      this.#changes.add(record)
+    if (this.#deps.config().on_harm !== undefined) await this.#onHarm.load()
+    // Each change of a member, a service or a server has a record.
+    scope.defer(journal.listeners.add(wake))
+    scope.defer(journal.listeners.add(record => this.#changes.add(record)))
+    scope.defer(sources.serf.onChange(wake))
+    scope.defer(
+      supervisor.onChange(({ owner, state }) => {
+        if (owner === 'balancer' && state === 'backoff') this.#tracker.isDown = true
+      }),
+    )
+    scope.defer(this.#others.answer(() => this.#ownMessage()))
+    await balancing.traffic.read().catch(ignoreHaproxyError) // later readings count from here
+    await this.#pass()
+    scope.run(signal => this.#everySecond(signal))
+    scope.defer(async () => {
+      this.#isStopped = true
+      this.#onHarm.stop()
+      this.#listeners.notify({ event: 'bye', data: { why: isHandover() ? 'handover' : 'stop' } })
+      await this.#passes
+    })
+  }
+
+  async moment(atMs?: number): Promise<SiteMoment> {
+    this.#askedAtMs = this.#deps.sources.clock.nowMs()
+    const now = this.#now()
+    return atMs === undefined || atMs >= now.atMs ? now : await this.past.momentAt(atMs, now.site)
+  }
+
+  /** Looks again, so that the answer is as new as the findings of `muster status`. */
+  async verdict(): Promise<Verdict> {
+    await this.#pass()
+    return this.#now().site.verdict
+  }
+
+  traffic(): TrafficHistory {
+    return this.#deps.balancing.traffic.history()
+  }
+
+  watch(listener: (event: SiteEvent) => void): () => void {
+    listener({ event: 'site', data: this.#now() })
+    const stop = this.#listeners.add(listener)
+    let isWatching = true
+    this.#watchers++
+    return () => {
+      if (isWatching) this.#watchers--
+      isWatching = false
+      stop()
+    }
+  }
+
+  /** Returns what the traffic and the other balancers show. These warnings become findings. */
+  warnings(): Warning[] {
+    const worse = this.#others.messages().filter(other => rankOf(other) > rankOf(this.#own))
+    const ofOthers = worse.map(
+      ({ balancer, trouble }) => ({ code: 'other-balancer', balancer, trouble }) as const,
+    )
+    return [...this.#tracker.warnings(), ...ofOthers]
+  }
+
+  wake(): void {
+    this.#isPassRequested = true
+    this.#passes ??= this.#runPasses()
+  }
+
+  async #runPasses(): Promise<void> {
+    const { clock, log } = this.#deps.sources
+    do {
+      await sleep(clock, PASS_PAUSE_MS * this.#secondsForAllServers())
+      this.#isPassRequested = false
+      if (this.#isStopped) break
+      await this.#pass().catch((failure: unknown) =>
+        log.error({ reason: messageOf(failure) }, 'cannot judge the harm; requests are not affected'),
+      )
+      this.#askOthers()
+    } while (this.#isPassRequested)
+    this.#passes = undefined
+  }
+
+  async #everySecond(signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps.sources
+    const { traffic } = this.#deps.balancing
+    for (let second = 1; !signal.aborted; second++) {
+      await sleep(clock, 1_000, signal).catch(() => undefined)
+      if (signal.aborted) return
+      const reading = await traffic.read().catch(ignoreHaproxyError)
+      const hasServers = second % this.#secondsForAllServers() === 0
+      if (hasServers && reading !== undefined) await traffic.readServers().catch(ignoreHaproxyError)
+      const before = this.#trafficKey()
+      this.#addSecond(reading, hasServers)
+      const isQuiet = this.#own.harm === 'none' && this.#now().site.jobs.length === 0
+      const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : hasServers
+      if (isPassDue || this.#trafficKey() !== before) this.wake()
+      this.#askOthers()
+      void this.#others.tell(this.#ownMessage(), this.#isWatched() || this.#tracker.isGettingSilent)
+      this.#onHarm.update(this.#now().site.verdict)
+    }
+  }
+
+  /** Changes if the traffic of the last second matters for the headline. */
+  #trafficKey(): string {
+    return JSON.stringify([this.#tracker.warnings(), this.#tracker.isDown, this.#tracker.lastHurtMs])
+  }
+
+  #addSecond(reading: Reading | undefined, hasServers: boolean): void {
+    const { sources, balancing } = this.#deps
+    const atMs = Math.round(sources.clock.wallMs())
+    const others = this.#others.messages(5_000)
+    this.#failedReadings = reading === undefined ? this.#failedReadings + 1 : 0
+    if (this.#failedReadings >= 3) this.#tracker.isDown = true // for example, it is frozen
+    this.#tracker.addSecond(atMs, reading, sumOf(others, 'rate'))
+    if (reading !== undefined) this.#tracker.isDown = false
+    const site = reading?.site ?? { requests: 0, failed: 0, waiting: 0 }
+    const pools = Object.fromEntries(
+      Object.entries(reading?.pools ?? {}).map(([pool, { requests, failed, waiting, answerMs }]) => [
+        pool,
+        { requests, failed, waiting, answerMs },
+      ]),
+    )
+    const servers = this.#now().site.pools.flatMap(({ name, servers }) =>
+      servers.flatMap(({ id, address = '' }) => {
+        const figures = reading && balancing.traffic.figuresOf(name, address)
+        return figures === undefined ? [] : [[id, figures] as const]
+      }),
+    )
+    const balancers = Object.fromEntries(others.map(({ balancer, rate }) => [balancer, rate]))
+    this.#sample = { atMs, site, pools, balancers, servers: Object.fromEntries(servers) }
+    this.past.addTraffic(this.#sample)
+    this.#listeners.notify({
+      event: 'traffic',
+      data: hasServers ? this.#sample : { ...this.#sample, servers: undefined },
+    })
+  }
+
+  /** Asks the agents of servers for the cause of a trouble. Does not wait for their answers. */
+  #askOthers(): void {
+    const ageMsMax = this.#isWatched() ? ANSWER_AGE_MS.watched : ANSWER_AGE_MS.unwatched
+    void this.#deps.sources.others
+      .askChanged(this.#downMembers, ageMsMax)
+      .then(hasAsked => hasAsked && this.wake())
+  }
+
+  async #pass(): Promise<void> {
+    const { sources, balancing } = this.#deps
+    const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
+    const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
+    if (this.#isStopped) return
+    const atMs = Math.round(sources.clock.wallMs())
+    const findings = findingsOf(facts)
+    const troubles = troublesOf(findings)
+    this.#own = this.#tracker.judge({
+      ...{ atMs, node: facts.node, troubles },
+      emptyPools: facts.pools.filter(({ ready }) => ready === 0).map(({ name }) => name),
+      waitingPools: [...balancing.balancer.countWaiting()]
+        .filter(([, { now }]) => now > 0)
+        .map(([pool]) => pool),
+      hasUnheardBalancer: facts.members.some(
+        one => one.status === 'failed' && one.tags['role'] === 'balancer',
+      ),
+    })
+    const down = findings.filter(({ about }) => about.server?.state === 'down')
+    this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))
+    const site = this.#reportOf(facts, findings, troubles)
+    const isLasting = atMs - (this.#own.sinceMs ?? 0) >= NOTABLE_MS
+    const isNotable =
+      isLasting ||
+      isHurt(this.#own) ||
+      site.verdict.harm !== 'reserve' ||
+      troubles.some(one => !one.isVague)
+    this.past.record(site.verdict, atMs, isNotable)
+    const json = JSON.stringify(site)
+    if (json === this.#momentJson) return
+    this.#momentJson = json
+    this.#moment = { atMs, site }
+    this.past.add(this.#moment)
+    this.#listeners.notify({ event: 'site', data: { ...this.#moment, traffic: this.#sample } })
+  }
+
+  #reportOf(facts: Facts, findings: readonly Finding[], [trouble]: readonly Trouble[]): SiteReport {
+    const { sources, balancing, config, canAskOthers, deploys } = this.#deps
+    const { node, cluster, nowMs } = facts
+    const pools = report.poolsFor(facts, balancing.status(), canAskOthers)
+    const all = [this.#ownMessage(), ...this.#others.messages()]
+    const verdict = verdictOf(all)
+    const server = trouble && report.serverOf(trouble.first)
+    const more = verdict.harm === 'none' ? report.calmSummary(pools) : report.whoCarries(pools, server)
+    const problems = findings.filter(({ severity }) => severity === 'wrong').slice(0, PROBLEMS_MAX)
+    return {
+      ...{ name: config().dashboard.name, colour: config().dashboard.colour, node },
+      hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
+      verdict: { ...verdict, detail: `${verdict.detail} ${more}`.trim(), server },
+      problems: problems.map(finding => ({
+        sentence: sentenceOf(finding),
+        server: report.serverOf(finding),
+      })),
+      addresses: report.addressesFor(balancing.settings()),
+      balancers: report.balancersFor(facts, all),
+      pools,
+      routes: report.routesFor(balancing.settings(), sources.certificates()),
+      jobs: [...deploys(), ...report.jobsFor(facts)],
+      changes: this.#changes.list(Math.ceil(nowMs) + 1),
+    }
+  }
+
+  #now(): SiteMoment {
+    const { site } = this.#moment as SiteMoment // `start` has made one
+    return { atMs: Math.round(this.#deps.sources.clock.wallMs()), site, traffic: this.#sample }
+  }
+
+  #ownMessage(): HarmMessage {
+    const balancer = this.#deps.sources.serf.local().name
+    return { ...this.#own, balancer, rate: Math.ceil(this.#sample?.site.requests ?? 0) }
+  }
+
+  #isWatched(): boolean {
+    return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
+  }
+
+  #secondsForAllServers(): number {
+    const servers = this.#moment?.site.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
+    return Math.min(5, Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND)))
+  }
+}
+
+/** HAProxy does not answer while it starts again. */
+function ignoreHaproxyError(failure: unknown): undefined {
+  if (!(failure instanceof MusterError)) throw failure
+  return undefined
+}

@@ -1,0 +1,25 @@
+const HOUR_MS = 3_600_000
+
+/** Values of the last hour. Each one holds until the next. If there are too many, the oldest go. */
+export class Timeline<T> {
+  readonly #entries: { readonly atMs: number; readonly value: T; readonly weight: number }[] = []
+  readonly #weightMax: number
+  #weight = 0
+
+  constructor(weightMax: number) {
+    this.#weightMax = weightMax
+  }
+
+  add(atMs: number, value: T, weight = 1): void {
+    this.#entries.push({ atMs, value, weight })
+    this.#weight += weight
+    const isFirstUnused = () => (this.#entries[1]?.atMs ?? atMs) < atMs - HOUR_MS
+    while (this.#entries.length > 1 && (this.#weight > this.#weightMax || isFirstUnused()))
+      this.#weight -= this.#entries.shift()?.weight ?? 0
+  }
+
+  /** @returns undefined for a time before the oldest value */
+  at(atMs: number): T | undefined {
+    return this.#entries.findLast(entry => entry.atMs <= atMs)?.value
+  }
+}

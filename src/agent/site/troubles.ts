@@ -1,0 +1,163 @@
+/** Turns findings into the few words of a headline, such as `web-2 keeps crashing`. */
+import { sentenceOf } from '../findings/sentence.ts'
+import type { Finding } from '../findings/cases.ts'
+import type { Code } from '../sentences/table.ts'
+import { joinNames, quoteLine } from '../sentences/to-sentence.ts'
+
+/** The forms of each verb: for one and for several subjects, then the same in the past. */
+const VERBS = {
+  is: ['is', 'are', 'was', 'were'],
+  has: ['has', 'have', 'had', 'had'],
+  does: ['does', 'do', 'did', 'did'],
+  keeps: ['keeps', 'keep', 'kept', 'kept'],
+  fails: ['fails', 'fail', 'failed', 'failed'],
+  gets: ['gets', 'get', 'got', 'got'],
+  hears: ['hears', 'hear', 'heard', 'heard'],
+  listens: ['listens', 'listen', 'listened', 'listened'],
+  answers: ['answers', 'answer', 'answered', 'answered'],
+  crashed: ['crashed'],
+  ran: ['ran'],
+} as const
+
+/** `of` stands before the name, such as `Pool`. */
+type Phrase = readonly [verb: keyof typeof VERBS, rest: string, of?: string]
+
+const NOT_READY: Phrase = ['is', 'not ready']
+const SILENT: Phrase = ['does', 'not answer']
+const FAILS_CHECKS: Phrase = ['fails', 'the health check']
+const SILENT_AGENT: Phrase = ['does', 'not answer', 'The agent of']
+const BAD_CONFIGURATION: Phrase = ['is', 'invalid', 'The new configuration of']
+const UNWRITABLE: Phrase = ['is', 'full or read-only', 'The disk of']
+
+/** Phrases for the findings that need a look. The sentence of each finding has the details. */
+const PHRASES: Readonly<Partial<Record<Code, Phrase>>> = {
+  crashed: ['crashed', ''],
+  'crash-loop': ['keeps', 'crashing'],
+  quarantined: ['crashed', 'too often'],
+  frozen: ['is', 'frozen'],
+  'wrong-port': ['listens', 'on the wrong port'],
+  'not-ready': NOT_READY,
+  withdrawn: NOT_READY,
+  entering: NOT_READY,
+  recovering: NOT_READY,
+  'not-placed': NOT_READY,
+  stopped: ['is', 'stopped'],
+  failed: SILENT,
+  timeout: SILENT,
+  unreachable: SILENT,
+  'refused-connection': ['does', 'not take connections'],
+  'check-status': FAILS_CHECKS,
+  'check-answer': FAILS_CHECKS,
+  'check-tls': FAILS_CHECKS,
+  'check-socket': FAILS_CHECKS,
+  'failed-served': SILENT_AGENT,
+  silent: SILENT_AGENT,
+  unclaimed: ['is', 'not found', 'The agent of'],
+  flapping: ['keeps', 'failing'],
+  slow: ['is', 'slow'],
+  errors: ['answers', 'with errors'],
+  'drain-held-back': ['is', 'drained, but still needed'],
+  'changed-by-hand': ['is', 'switched off in HAProxy'],
+  'unknown-pool': ['has', 'an unknown pool'],
+  'key-mismatch': ['has', 'another ring key'],
+  alone: ['hears', 'no other host'],
+  'haproxy-down': ['does', 'not answer', 'HAProxy on'],
+  template: BAD_CONFIGURATION,
+  'config-refused': BAD_CONFIGURATION,
+  'config-invalid': BAD_CONFIGURATION,
+  disk: UNWRITABLE,
+  journal: UNWRITABLE,
+  'pool-empty': ['has', 'no server', 'Pool'],
+  'pool-below-minimum': ['has', 'too few servers', 'Pool'],
+  'requests-queue': ['is', 'overloaded', 'Pool'],
+  'requests-fail': ['has', 'errors', 'Pool'],
+  'no-requests': ['gets', 'no requests'],
+}
+
+const CERTIFICATE_PHRASES: Readonly<Record<string, Phrase>> = {
+  'certificate-missing': ['is', 'missing', 'The certificate for'],
+  'certificate-expired': ['has', 'expired', 'The certificate for'],
+}
+
+/** These findings come first in a headline, because they explain the others or hurt users. */
+const FIRST: readonly Code[] = ['haproxy-down', 'partition', 'alone', 'pool-empty', 'no-requests']
+/** Other findings say the same. */
+const REPEATS: readonly Code[] = ['failed-members', 'mass-disappearance', 'other-balancer']
+/** These findings name no cause. Most of them are also part of each normal start. */
+const VAGUE: readonly Code[] = [
+  ...(['not-ready', 'withdrawn', 'entering', 'recovering', 'not-placed', 'unclaimed'] as const),
+  ...(['alone', 'pool-empty', 'pool-below-minimum', 'requests-fail'] as const),
+]
+
+/** Findings that have the same phrase. */
+export interface Trouble {
+  /** For example `web-1 and web-2 are frozen`, and `web-1 and web-2 were frozen`. */
+  readonly words: string
+  readonly pastWords: string
+  readonly isVague: boolean
+  readonly first: Finding
+}
+
+/** @returns the trouble for the headline first */
+export function troublesOf(findings: readonly Finding[]): Trouble[] {
+  const rankOf = ({ code }: Finding) => (FIRST.includes(code) ? FIRST.indexOf(code) : FIRST.length)
+  const wrong = findings.filter(({ severity, code }) => severity === 'wrong' && !REPEATS.includes(code))
+  const groups = new Map<string, { readonly first: Finding; readonly names: Set<string> }>()
+  for (const finding of wrong.toSorted((a, b) => rankOf(a) - rankOf(b))) {
+    const key = phraseOf(finding).join()
+    const group = groups.get(key) ?? { first: finding, names: new Set() }
+    groups.set(key, group)
+    group.names.add(isAboutNode(finding) ? finding.about.facts.node : finding.about.name)
+  }
+  return [...groups.values()].map(({ first, names }) => ({
+    words: wordsOf(phraseOf(first), [...names], 0),
+    pastWords: wordsOf(phraseOf(first), [...names], 2),
+    isVague: VAGUE.includes(first.code),
+    first,
+  }))
+}
+
+/** Returns the words beside a server's name, such as `keeps crashing`. */
+export function noteOf(finding: Finding): string {
+  if (finding.code === 'partition') return 'its agent is not heard from here'
+  const [verb, rest, of] = phraseOf(finding)
+  const subject = of === 'The agent of' ? 'its agent' : of === 'HAProxy on' ? 'HAProxy' : ''
+  return `${subject} ${verb} ${rest}`.trim()
+}
+
+/** Returns the cause of a finding: a quote of the program if there is one. */
+export function causeOf(finding: Finding): string {
+  const { code, about } = finding
+  if (code === 'pool-empty' && about.worstFinding !== undefined) return causeOf(about.worstFinding)
+  const isCrash = code === 'crashed' || code === 'crash-loop' || code === 'quarantined'
+  const quote = isCrash ? quoteLine(about.service?.errorLine) : undefined
+  return quote === undefined ? `${sentenceOf(finding)}.` : `The last error of ${about.name}: ${quote}.`
+}
+
+function phraseOf({ code, about: { service, warning, facts } }: Finding): Phrase {
+  if (code === 'partition')
+    return facts.cluster.alive <= 1 ? ['hears', 'no other host'] : ['is', 'cut off from other hosts']
+  if (code === 'certificate')
+    return CERTIFICATE_PHRASES[warning?.code ?? ''] ?? ['is', 'not renewed', 'The certificate for']
+  if (code === 'crashed' || code === 'crash-loop' || code === 'quarantined') {
+    if (service?.failureCode === 'out-of-memory') return ['ran', 'out of memory']
+    if (service?.failureCode === 'ready-timeout') return ['does', 'not get ready']
+    if (code === 'crashed' && (service?.restarts ?? 0) >= 2) return ['keeps', 'crashing']
+  }
+  return PHRASES[code] ?? ['has', 'a problem']
+}
+
+/** These findings also come for each server, but the cause is on this node. */
+function isAboutNode({ code }: Finding): boolean {
+  return code === 'partition' || code === 'haproxy-down'
+}
+
+/** @param tense 0: present, 2: past */
+function wordsOf([verb, rest, of]: Phrase, names: readonly string[], tense: 0 | 2): string {
+  const isPlural = names.length > 1 && (of === undefined || of === 'Pool')
+  const forms: readonly string[] = VERBS[verb]
+  const form = forms[tense + Number(isPlural)] ?? verb
+  const prefix = of === 'Pool' && isPlural ? 'Pools' : of
+  const subject = names.length > 3 ? `${names[0]} and ${names.length - 1} more` : joinNames(names)
+  return [prefix, subject, form, rest].filter(Boolean).join(' ')
+}

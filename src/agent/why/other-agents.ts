@@ -1,0 +1,100 @@
+import type { Clock, Log } from '../../base/index.ts'
+import type { Engine, SerfMember } from '../../serf/index.ts'
+import { type AgentFacts, isWell } from '../findings/facts.ts'
+import { unreadyPool } from '../findings/rules.ts'
+import { AGENTS_MAX, askAgents, EVERYTHING } from './query.ts'
+
+interface OtherAgentsDeps {
+  readonly serf: Engine
+  readonly clock: Clock
+  readonly log: Log
+}
+
+interface Answer {
+  /** The state of the member at the time of the question, from `stateOf`. */
+  readonly state: string
+  readonly atMs: number
+  /** Empty if the agent did not answer. */
+  readonly services: AgentFacts['services']
+}
+
+/**
+ * The last answers of other agents about their services. A question can take 2 s, which is too
+ * long for a headline. An agent whose services are well is asked again only after a change.
+ */
+export class OtherAgents {
+  readonly #deps: OtherAgentsDeps
+  readonly #answers = new Map<string, Answer>()
+
+  constructor(deps: OtherAgentsDeps) {
+    this.#deps = deps
+  }
+
+  lastAnswers(): Map<string, AgentFacts> {
+    const nowMs = this.#deps.clock.nowMs()
+    const members = new Set(this.#members().map(({ name }) => name))
+    for (const name of this.#answers.keys()) if (!members.has(name)) this.#answers.delete(name)
+    const factsOf = ({ services, atMs }: Answer): AgentFacts => ({
+      services: services.map(one => ({ ...one, stateAgeMs: one.stateAgeMs + nowMs - atMs })),
+      servers: [],
+      pools: [],
+    })
+    return new Map([...this.#answers].map(([name, answer]) => [name, factsOf(answer)]))
+  }
+
+  hadTrouble(member: string): boolean {
+    return this.#answers.get(member)?.services.some(one => !isWell(one)) ?? false
+  }
+
+  /** Asks the members whose service is not ready for the reason. */
+  async askUnready(): Promise<void> {
+    const unready = this.#members().filter(member => unreadyPool({ member }) !== undefined)
+    await this.#ask(unready, member => this.#answers.get(member.name)?.state ?? '')
+  }
+
+  /**
+   * Asks the members that have changed, and those with a trouble whose answer is too old.
+   * @param down members with a server that fails its checks
+   * @returns false if nobody had to be asked
+   */
+  async askChanged(down: ReadonlySet<string>, ageMsMax: number): Promise<boolean> {
+    const nowMs = this.#deps.clock.nowMs()
+    const stateOf = ({ name, tags }: SerfMember) => JSON.stringify([tags, down.has(name)])
+    const due = this.#members().filter(member => {
+      const answer = this.#answers.get(member.name)
+      if (answer?.state !== stateOf(member)) return true
+      return nowMs - answer.atMs >= ageMsMax && (down.has(member.name) || this.hadTrouble(member.name))
+    })
+    await this.#ask(due, stateOf)
+    return due.length > 0
+  }
+
+  /** Asks as many as fit into one query: first those with a trouble, the oldest answer first. */
+  async #ask(members: readonly SerfMember[], stateOf: (member: SerfMember) => string): Promise<void> {
+    const atMs = this.#deps.clock.nowMs()
+    const rankOf = (member: SerfMember) =>
+      this.#answers.get(member.name)?.atMs ?? (unreadyPool({ member }) === undefined ? atMs : 0)
+    const asked = members.toSorted((a, b) => rankOf(a) - rankOf(b)).slice(0, AGENTS_MAX)
+    const store = (member: SerfMember, services: Answer['services']) =>
+      this.#answers.set(member.name, { state: stateOf(member), atMs, services })
+    // Until the answer comes, the last one counts, and the member is not asked a second time.
+    for (const member of asked) store(member, this.lastAnswers().get(member.name)?.services ?? [])
+    const names = asked.map(({ name }) => name)
+    const { answers } = await askAgents(this.#deps, names, EVERYTHING)
+    for (const member of asked) {
+      const isNewest = this.#answers.get(member.name)?.atMs === atMs
+      if (isNewest) store(member, answers.get(member.name)?.services ?? [])
+    }
+  }
+
+  #members(): SerfMember[] {
+    const { serf } = this.#deps
+    const self = serf.local().name
+    return serf.members().filter(member => member.name !== self && canBeAsked(member))
+  }
+}
+
+/** A member without a tag such as `pool.web` serves no pool, or does not run Muster. */
+export function canBeAsked({ status, tags }: SerfMember): boolean {
+  return status === 'alive' && Object.keys(tags).some(key => key.startsWith('pool.'))
+}

@@ -1,0 +1,25 @@
+// Loaded before the sample application. The file in `FAULT` names the fault that it has at the moment.
+import { existsSync, readFileSync } from 'node:fs'
+import { Server } from 'node:http'
+
+const read = () => (existsSync(process.env.FAULT) ? readFileSync(process.env.FAULT, 'utf8') : '')
+let fault = read()
+if (fault === 'wrong-port') process.env.PORT = '3001'
+if (fault === 'never-ready') await new Promise(() => setInterval(() => {}, 1_000))
+
+function look() {
+  fault = read()
+  if (fault === 'crash') throw new Error('connect ECONNREFUSED 10.0.0.31:5432')
+  for (const kept = []; fault === 'out-of-memory'; ) kept.push(new Array(100_000).fill(0))
+}
+look()
+setInterval(look, 50).unref()
+
+const { emit } = Server.prototype
+Server.prototype.emit = function (event, request, response) {
+  const pass = () => emit.apply(this, arguments)
+  if (event !== 'request') return pass()
+  const isCheck = !request.url.includes('id=')
+  if (fault === (isCheck ? 'check-fails' : 'errors')) return response.writeHead(500).end('no database')
+  return fault === 'slow' && !isCheck ? setTimeout(pass, 700) : pass()
+}
