@@ -65,6 +65,15 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     run: async options => (await import('./dashboard.ts')).runDashboard(options),
   },
   {
+    usage: 'top',
+    description: 'show live whether users are affected, the traffic, and what runs now',
+    options: [],
+    notes: 'q or Ctrl-C ends it. Without a terminal, it prints once.',
+    examples: ['muster top'],
+    connection: 'api',
+    run: async options => (await import('./top.ts')).runTop(options),
+  },
+  {
     usage: 'drain [server]',
     description: 'take a server out of traffic on every balancer, and wait for its open requests',
     options: [

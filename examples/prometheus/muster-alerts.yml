@@ -1,0 +1,36 @@
+# Alerts that follow Muster's own verdict, so that they agree with the dashboard.
+groups:
+  - name: muster
+    rules:
+      - alert: MusterUsersAffected
+        expr: muster_harm == 2
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: Requests wait or fail on {{ $labels.instance }}.
+          description: To see why, run `muster why` there.
+
+      # A crash loop is well between its crashes, so this looks at the share of the time.
+      - alert: MusterNeedsLook
+        expr: avg_over_time((muster_harm > bool 0)[10m:15s]) > 0.5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A server is missing, or a few requests fail on {{ $labels.instance }}.
+          description: To see why, run `muster why` there.
+
+      - alert: MusterBalancerSilent
+        expr: up{job="muster"} == 0 or absent(up{job="muster"})
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Balancer {{ $labels.instance }} gives no metrics.
+          description: Nobody knows whether users are affected. Its host or agent is down, or its key is wrong.
+
+      - alert: MusterCertificateEnds
+        expr: muster_certificate_end_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of {{ $labels.host }} ends in {{ $value | humanizeDuration }}.
+          description: To see why it is not renewed, run `muster doctor` on {{ $labels.instance }}.
