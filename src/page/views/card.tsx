@@ -94,23 +94,24 @@ function Present({ server, pool }: Subject) {
   const node = server.unreachable === undefined ? server.member : undefined
   const { host, error } = useHost(node)
   const service = host && serviceOf(host, { server, pool })
+  const own = service?.isDiscovered ? undefined : service
   const lack =
     server.member === undefined
       ? 'HAProxy’s template lists this server itself. Muster cannot drain or restart it'
-      : (server.unreachable ?? error ?? (host && !service ? 'its agent does not run it' : undefined))
+      : (server.unreachable ?? error ?? (host && !own ? 'its agent does not run it' : undefined))
   return (
     <>
       <dl>
         <Traffic id={server.id} />
         {host && <Resources host={host} service={service} />}
       </dl>
-      {node && service && <Log node={node} service={service.name} />}
-      {node && service && (
+      {node && own && <Log node={node} service={own.name} />}
+      {node && own && (
         <Action
           label="Restart"
-          command={`muster restart ${quoted(service.name)} --on ${quoted(node)}`}
+          command={`muster restart ${quoted(own.name)} --on ${quoted(node)}`}
           method="POST"
-          path={pathOf('/v1/restart', { service: service.name, node })}
+          path={pathOf('/v1/restart', { service: own.name, node })}
           done="The restart has begun."
         />
       )}
