@@ -2,6 +2,7 @@
 #   docker-compose build
 #   docker-compose up --scale web=2
 # Then http://localhost:8080 is the site, and http://localhost:1936 shows HAProxy's statistics.
+# For a link to the dashboard: docker-compose exec balancer muster dashboard
 services:
   # This only builds the image on which web/Dockerfile is based.
   # A Compose that builds all images at once needs this first: docker compose build muster
@@ -13,8 +14,10 @@ services:
     ports:
       - "8080:80"
       - "127.0.0.1:1936:1936"
-    environment: &ring
-      MUSTER_CLUSTER_ENCRYPT: ${RING_KEY:-} # docker run --rm --entrypoint muster muster keygen
+      - "127.0.0.1:7375:7375"
+    environment:
+      MUSTER_CLUSTER_ENCRYPT: &key ${RING_KEY:-} # docker run --rm --entrypoint muster muster keygen
+      MUSTER_DASHBOARD_LISTEN: ":7375" # a rootless engine cannot publish the default port, 737
     volumes:
       - balancer:/var/lib/muster # drains and history survive a new container
 
@@ -22,7 +25,7 @@ services:
     build: web
     depends_on: [muster]
     environment:
-      <<: *ring
+      MUSTER_CLUSTER_ENCRYPT: *key
       MUSTER_READY: / # gets requests while this page answers 200 to 399
       MUSTER_STOP_TIMEOUT: 40s # open requests may take that long when a server stops
     stop_grace_period: 45s

@@ -417,3 +417,16 @@ test('the ring key can come from a file, such as a secret of Docker', () => {
   const missing = () => loadConfig({ env: { MUSTER_CLUSTER_ENCRYPT_FILE: '/nowhere' } }, world)
   expect(messageFor(missing)).toContain('MUSTER_CLUSTER_ENCRYPT_FILE')
 })
+
+test('dashboard.host needs a certificate, and a name that no route has', () => {
+  const messageWith = (frontend: string) =>
+    messageFor(() =>
+      load(
+        `dashboard: { host: Ops.example.org }\nbalancer: { pools: { web: {} }, frontends: { http: { pool: web, ${frontend} } } }`,
+      ),
+    )
+  const tls = 'tls: { hosts: [ops.example.org] }'
+  expect(messageWith(tls)).toBe('no error')
+  expect(messageWith('bind: ":80"')).toContain('add ops.example.org to tls.hosts')
+  expect(messageWith(`${tls}, routes: [{ host: ops.example.org, pool: web }]`)).toContain('has a route')
+})
