@@ -5,11 +5,14 @@ const CHARACTERS_MAX = 1_000
 
 /** Cuts a long text. Removes a terminal's colours, and characters that hide or turn other text. */
 export function printable(text: string): string {
-  const cut = text.length > CHARACTERS_MAX ? `${text.slice(0, CHARACTERS_MAX)}…` : text
-  return cut
+  return cut(text, CHARACTERS_MAX)
     .replace(/\p{Cc}\[[\d;]*m/gu, '')
     .replace(/[\t\r\n]/g, ' ')
     .replace(/[\p{Cc}\p{Bidi_Control}]/gu, '\ufffd')
+}
+
+export function cut(text: string, lengthMax: number): string {
+  return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text
 }
 
 /** Returns `14:02:11` in the browser's time zone, or `Dec 18` for a time long before `nowMs`. */

@@ -82,7 +82,7 @@ export function Card({ server, pool }: Subject) {
           <dl>
             <Traffic id={server.id} />
           </dl>
-          <p class="hint">Its log and the buttons are here only while the page is live.</p>
+          <p class="hint">Only the live page has the log and the buttons.</p>
         </>
       )}
     </section>

@@ -51,7 +51,7 @@ function Line({ name, isBad, sinceMs }: { name: Name; isBad: boolean; sinceMs: n
     if (value !== undefined) columns.set(xOf(atMs), [...(columns.get(xOf(atMs)) ?? []), value])
   // A mean would hide one bad second.
   const points = [...columns].map(([x, all]) => ({ x, value: isBad ? Math.max(...all) : mean(all) }))
-  const top = 1.15 * Math.max(1, ...points.map(({ value }) => value))
+  const top = 1.4 * Math.max(1, ...points.map(({ value }) => value))
   const gap = (WIDTH * (spanMs > 2 * MINUTE_MS ? 15_000 : 3_000)) / spanMs
   const path = points.map(({ x, value }, index) => {
     const isJoined = x - (points[index - 1]?.x ?? -Infinity) <= gap
@@ -69,7 +69,7 @@ function lastTimeOf(name: Name): string {
   if (recent.value.length === 0) return 'not measured'
   if (traffic.value?.site[name]) {
     const most = Math.max(traffic.value.site[name], ...recent.value.map(one => one[name] ?? 0))
-    return `at most ${amount(most)} in ${duration(knownMs())}`
+    return `peak ${amount(most)} in ${duration(knownMs())}`
   }
   const last = recent.value.findLast(one => one[name])
   return last ? `last at ${clock(last.atMs)}` : `none in ${duration(knownMs())}`

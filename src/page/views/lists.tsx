@@ -67,7 +67,7 @@ export function Routes({ routes }: { routes: readonly SiteRoute[] }) {
       <table>
         <thead>
           <tr>
-            <th>Host name and path</th>
+            <th>Host and path</th>
             <th>Pool</th>
             <th class="n">Requests</th>
             <th class="n">Errors</th>

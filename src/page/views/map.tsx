@@ -6,8 +6,8 @@ import { recent, search, site, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { figuresOf, foundIn, Pool } from './pool.tsx'
 
-/** The band of the busiest recent second has this width, which is the height of the balancer's box. */
-const BAND_PX = 60
+/** The band of the busiest recent second has this width. It fits the balancer's box. */
+const BAND_PX = 50
 
 /** The ends of the bands, in pixels from the corner of the map. */
 interface Places {
@@ -39,7 +39,7 @@ export function TrafficMap({ site: { addresses, balancers, pools } }: { site: Si
         <div class="addresses">
           <b>Users</b>
           {addresses.slice(0, 2).map(address => (
-            <small key={address}>{address}</small>
+            <small key={address}>{address.replace(/^:/, 'port ')}</small>
           ))}
           {addresses.length > 2 && (
             <small title={addresses.join(' ')}>and {addresses.length - 2} more</small>

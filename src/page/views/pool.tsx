@@ -30,7 +30,7 @@ export function Pool({ pool }: { pool: SitePool }) {
       {dots.length > 0 && <Dots servers={dots} />}
       {found.length === 0 && (
         <p class="nothing">
-          To add a server, run this on its host: <code>muster init --join …</code>
+          A server appears here when its host joins: <code>muster init --join …</code>
         </p>
       )}
     </div>

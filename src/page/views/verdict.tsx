@@ -1,22 +1,28 @@
 import type { SiteReport } from '../../api/index.ts'
 import { headline } from '../headline.ts'
 import { contact, nowMs, past, site } from '../state.ts'
-import { clock, sentence } from '../words.ts'
+import { clock, cut, sentence } from '../words.ts'
 import { openCard } from './card.tsx'
 import { Mark } from './mark.tsx'
 
 /** More problems than these are folded, so that the rest of the page stays in sight. */
 const PROBLEMS_SHOWN = 3
+/** A long name must not push the half about users out of sight. */
+const HALF_CHARACTERS_MAX = 140
 
 export function Verdict() {
   const { harm, trouble, users, detail } = headline.value
-  const halves = [<em key="trouble">{trouble}</em>, ' ', <span key="users">{users}</span>]
+  const halves = [
+    <em key="trouble">{cut(trouble, HALF_CHARACTERS_MAX)}</em>,
+    users && ' ',
+    <span key="users">{cut(users, HALF_CHARACTERS_MAX)}</span>,
+  ]
   const isTrusted = past.value !== undefined || contact.value === 'live'
   return (
     <>
       <section class={`verdict ${harm}`}>
         {past.value?.site && (
-          <p class="then">At {clock(past.value.atMs, nowMs.peek())} this page said</p>
+          <p class="then">At {clock(past.value.atMs, nowMs.peek())} this page said:</p>
         )}
         <div aria-live="polite">
           <h1>{harm === 'users' ? halves.reverse() : halves}</h1>
