@@ -19,6 +19,8 @@ interface AgentParts {
   readonly services: HostServices
   readonly balancing: Balancing | undefined
   readonly journalWriter: JournalWriter
+  /** Ends the dashboard's streams. HAProxy would wait for those that pass through it. */
+  readonly endReports: (why: 'handover' | 'stop') => void
 }
 
 /** The agent. `stop` also stops its services and HAProxy; `handover` keeps them running. */
@@ -32,7 +34,6 @@ export class Agent {
   #ending: Promise<void> | undefined
   #isStopRequested = false
   #isLeaving = false
-  #isHandingOver = false
   #failure: ServiceReason | undefined
   /** Aborted by a second call of `stop`. Then all services are killed. */
   readonly #forceStop = new AbortController()
@@ -57,10 +58,6 @@ export class Agent {
   /** True if a command has asked this node to leave. Then its service manager must not start it again. */
   get isLeaving(): boolean {
     return this.#isLeaving
-  }
-
-  get isHandingOver(): boolean {
-    return this.#isHandingOver
   }
 
   /** Takes ownership of all that was started for this agent. `#end` releases it. */
@@ -104,7 +101,7 @@ export class Agent {
   handover({ restartServices = false } = {}): Promise<void> {
     const { journalWriter, balancing, supervisor, services } = this.#parts
     this.#ending ??= this.#end(async () => {
-      this.#isHandingOver = true
+      this.#parts.endReports('handover')
       journalWriter.recordAtEnd('handed over')
       try {
         await balancing?.balancer.stop({ keepHaproxy: true })
@@ -150,6 +147,7 @@ export class Agent {
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
+    this.#parts.endReports('stop')
     await Promise.race([balancing?.balancer.stop({ keepHaproxy: false }), aborted(signal)])
     // If the signal was aborted, HAProxy may still run.
     const kill = () => supervisor.stop({ timeoutMs: 0 })

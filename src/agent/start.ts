@@ -153,6 +153,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   const drains = new OperatorDrains({ clock, serf })
   const deploys = scope.use(new Deploys({ clock, log, journal }))
   const hostMeter = new HostMeter({ clock, stateDir: state_dir, supervisor, containers })
+  let site: Site | undefined // its warnings are among its own sources
   const agent = new Agent({
     node,
     configuring,
@@ -164,10 +165,10 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     services,
     balancing,
     journalWriter,
+    endReports: why => site?.end(why),
   })
 
   const reportDeps = { clock, serf, keyring, certificates, balancing }
-  let site: Site | undefined // its warnings are among its own sources
   const sources: Sources = {
     clock,
     log,
@@ -203,7 +204,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
       canAskOthers: keyring !== undefined && config.api.peer_port !== false,
       deploys: () => deploys.jobs(),
     })
-    await site.start(scope, () => agent.isHandingOver)
+    await site.start(scope)
     scope.defer(deploys.onChange(() => site?.wake()))
   }
   apiBackend = {

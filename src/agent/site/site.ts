@@ -75,7 +75,8 @@ export class Site implements SiteBackend {
   #downMembers = new Set<string>()
   #passes: Promise<void> | undefined
   #isPassRequested = false
-  #isStopped = false
+  /** Defined from the start of the agent's end. */
+  #bye: SiteEvent | undefined
 
   constructor(deps: SiteDeps) {
     const { clock, log, serf } = deps.sources
@@ -93,8 +94,7 @@ export class Site implements SiteBackend {
     this.#listeners = new Listeners('site', log)
   }
 
-  /** @param isHandover tells at the end whether another agent will follow */
-  async start(scope: Scope, isHandover: () => boolean): Promise<void> {
+  async start(scope: Scope): Promise<void> {
     const { sources, balancing, supervisor, journal } = this.#deps
     const wake = () => this.wake()
     for (const record of (await journal.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
@@ -114,11 +114,17 @@ export class Site implements SiteBackend {
     await this.#pass()
     scope.run(signal => this.#everySecond(signal))
     scope.defer(async () => {
-      this.#isStopped = true
-      this.#onHarm.stop()
-      this.#listeners.notify({ event: 'bye', data: { why: isHandover() ? 'handover' : 'stop' } })
+      this.end('stop')
       await this.#passes
     })
+  }
+
+  /** Stops judging, and says `bye` to all who watch. Only the first call counts. */
+  end(why: 'handover' | 'stop'): void {
+    if (this.#bye !== undefined) return
+    this.#bye = { event: 'bye', data: { why } }
+    this.#onHarm.stop()
+    this.#listeners.notify(this.#bye)
   }
 
   async moment(atMs?: number): Promise<SiteMoment> {
@@ -139,6 +145,7 @@ export class Site implements SiteBackend {
 
   watch(listener: (event: SiteEvent) => void): () => void {
     listener({ event: 'site', data: this.#now() })
+    if (this.#bye !== undefined) listener(this.#bye)
     const stop = this.#listeners.add(listener)
     let isWatching = true
     this.#watchers++
@@ -168,7 +175,7 @@ export class Site implements SiteBackend {
     do {
       await sleep(clock, PASS_PAUSE_MS * this.#secondsForAllServers())
       this.#isPassRequested = false
-      if (this.#isStopped) break
+      if (this.#bye !== undefined) break
       await this.#pass().catch((failure: unknown) =>
         log.error({ reason: messageOf(failure) }, 'cannot judge the harm; requests are not affected'),
       )
@@ -182,7 +189,7 @@ export class Site implements SiteBackend {
     const { traffic } = this.#deps.balancing
     for (let second = 1; !signal.aborted; second++) {
       await sleep(clock, 1_000, signal).catch(() => undefined)
-      if (signal.aborted) return
+      if (signal.aborted || this.#bye !== undefined) return
       const reading = await traffic.read().catch(ignoreHaproxyError)
       const hasServers = second % this.#secondsForAllServers() === 0
       if (hasServers && reading !== undefined) await traffic.readServers().catch(ignoreHaproxyError)
@@ -244,7 +251,7 @@ export class Site implements SiteBackend {
     const { sources, balancing } = this.#deps
     const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
     const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
-    if (this.#isStopped) return
+    if (this.#bye !== undefined) return
     const atMs = Math.round(sources.clock.wallMs())
     const findings = findingsOf(facts)
     const troubles = troublesOf(findings)
