@@ -1,4 +1,4 @@
-import { type Clock, formatCount, type Timer } from '../base/index.ts'
+import type { Clock, Timer } from '../base/index.ts'
 
 /** A `command` record of the journal. */
 export interface AuditRecord {
@@ -45,8 +45,9 @@ export class Refusals implements Disposable {
   }
 
   #endMinute(): void {
-    const command = `${formatCount(this.#withoutKey, 'request')} without a valid key`
-    if (this.#withoutKey > 0) this.#record({ actor: 'unknown', command, outcome: 'refused' })
+    // The number is in the outcome, so that the page folds these records into one line.
+    const record = { actor: 'unknown', command: 'requests without a valid key' }
+    if (this.#withoutKey > 0) this.#record({ ...record, outcome: `${this.#withoutKey} refused` })
     this.#timer?.cancel()
     this.#timer = undefined
     this.#withoutKey = 0

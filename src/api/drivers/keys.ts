@@ -111,6 +111,7 @@ export class Keys {
   #replace(keys: readonly StoredKey[]): Promise<void> {
     this.#keys = keys
     return this.#writes.run(async () => {
+      if (this.isSaved) return // an earlier write has had this change
       const wanted = this.#keys
       try {
         await writeFileAtomic(this.#path, JSON.stringify(wanted))
