@@ -86,6 +86,7 @@ pageTest('a deploy that is stopped from another host leaves the remaining hosts 
   expect(await tier.ask(lb, 'history', '--kind', 'command')).toMatch(
     /begun.*--everywhere.*\n.*--stop.*\n.*stopped; 1 of 2 hosts done.*--everywhere/,
   )
+  expect(await tier.ask(lb, 'top')).toContain('restart web --everywhere: stopped; 1 of 2 hosts done')
 })
 
 pageTest('a deploy goes on to its end although the balancer cannot be told', async () => {

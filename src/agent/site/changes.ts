@@ -21,7 +21,9 @@ export class Changes {
       ({ what, atMs }) => what === change.what && record.at - atMs < HOUR_MS,
     )
     const others = this.#list.filter(one => one !== earlier)
-    const times = (earlier?.times ?? 0) + 1
+    // The end of a deploy replaces its start.
+    const isEnd = earlier?.why === 'begun' && change.why !== 'begun'
+    const times = (earlier?.times ?? 0) + (isEnd ? 0 : 1)
     this.#list = [{ ...change, atMs: record.at, times }, ...others].slice(0, CHANGES_MAX)
   }
 
