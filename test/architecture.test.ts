@@ -80,6 +80,7 @@ const labBelow: Record<string, readonly string[]> = {
   testing: ['simulator'],
   tier: ['load', 'testing', 'simulator'],
   demo: ['load', 'tier'],
+  picture: ['tier'],
   prove: ['load', 'tier'],
   sim: ['simulator'],
 }

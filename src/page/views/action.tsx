@@ -38,7 +38,7 @@ export function Action({ label, command, method, path, done = '', canForce = fal
       ) : (
         <small>{label}</small>
       )}
-      <code>{command}</code>
+      <Command text={command} />
       <p role="status" class={status === undefined ? '' : 'look'}>
         {text}
       </p>
@@ -73,9 +73,16 @@ function Force({ command, run }: { command: string; run: (reason: string) => voi
         />
       </label>
       <button type="submit">Drain anyway</button>
-      <code>
-        {command} --force --reason {reason.value ? quoted(reason.value) : '…'}
-      </code>
+      <Command text={`${command} --force --reason ${reason.value ? quoted(reason.value) : '…'}`} />
     </form>
+  )
+}
+
+/** Breaks lines only between words, not after a hyphen. */
+function Command({ text }: { text: string }) {
+  return (
+    <code>
+      {text.split(' ').map((word, index) => [index > 0 && ' ', <span key={index}>{word}</span>])}
+    </code>
   )
 }

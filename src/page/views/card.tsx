@@ -65,6 +65,7 @@ export function Card({ server, pool }: Subject) {
   useLayoutEffect(() => {
     if (opener !== undefined) card.current?.focus()
   }, [])
+  const usual = server.state === 'ready' ? `It takes traffic in pool ${pool}` : `It is ${server.state}`
   return (
     <section class="card" ref={card} tabIndex={-1} aria-label={`Server ${server.name}`}>
       <header>
@@ -74,7 +75,7 @@ export function Card({ server, pool }: Subject) {
           Close
         </button>
       </header>
-      <p class="lead">{sentence(server.sentence ?? `It takes its share of the traffic of ${pool}`)}</p>
+      <p class="lead">{sentence(server.sentence ?? (server.note || usual))}</p>
       {isLive.value ? (
         <Present server={server} pool={pool} />
       ) : (
@@ -181,7 +182,7 @@ function Resources({ host, service }: { host: HostReport; service: Service | und
       <Fact
         name="Free disk"
         parts={[
-          isOtherDisk && bytes(diskFreeBytes),
+          isOtherDisk && `service ${bytes(diskFreeBytes)}`,
           `host ${bytes(disk.freeBytes)} of ${bytes(disk.totalBytes)}`,
         ]}
       />

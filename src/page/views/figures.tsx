@@ -52,7 +52,7 @@ function Line({ name, isBad, sinceMs }: { name: Name; isBad: boolean; sinceMs: n
   // A mean would hide one bad second.
   const points = [...columns].map(([x, all]) => ({ x, value: isBad ? Math.max(...all) : mean(all) }))
   const top = 1.4 * Math.max(1, ...points.map(({ value }) => value))
-  const gap = (WIDTH * (spanMs > 2 * MINUTE_MS ? 15_000 : 3_000)) / spanMs
+  const gap = (WIDTH * (spanMs > 2 * MINUTE_MS ? 15_000 : 5_000)) / spanMs
   const path = points.map(({ x, value }, index) => {
     const isJoined = x - (points[index - 1]?.x ?? -Infinity) <= gap
     return `${isJoined ? 'L' : 'M'}${x} ${((HEIGHT - 1) * (1 - value / top)).toFixed(1)}h0`

@@ -4,13 +4,24 @@ import { contact, HOUR_MS, hour, liveSite, MINUTE_MS, nowMs, wantedMs } from '..
 import { clock } from '../words.ts'
 import { SHAPES } from './mark.tsx'
 
-const [WIDTH, HEIGHT] = [3600, 38]
-const TICK_MS = 10 * MINUTE_MS
-/** Of marks that are closer, only one is drawn. */
-const MARK_MS = 45_000
+const HEIGHT = 38
+/** The track shows an hour. A young site gets a shorter one, or all its past would be one spot. */
+const SCALES = [
+  { spanMs: 5 * MINUTE_MS, tickMs: MINUTE_MS },
+  { spanMs: 20 * MINUTE_MS, tickMs: 5 * MINUTE_MS },
+]
+const WHOLE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
+/** Of marks that are closer than this share of the track, only one is drawn. */
+const MARK_SHARE = 0.013
+/** Samples that are further apart have a gap between them: no agent ran. */
+const GAP_MS = 20_000
 
 /** The picture moves only each ten seconds. */
 const endMs = computed(() => Math.ceil(nowMs.value / 10_000) * 10_000)
+const scale = computed(() => {
+  const oldest = [hour.value[0], liveSite.value?.changes.at(-1)].map(one => one?.atMs ?? endMs.value)
+  return SCALES.find(({ spanMs }) => endMs.value - Math.min(...oldest) < spanMs) ?? WHOLE
+})
 
 export function Timeline() {
   const atMs = wantedMs.value
@@ -34,7 +45,7 @@ export function Timeline() {
           <Picture />
           <input
             type="range"
-            min={-HOUR_MS / 1000}
+            min={-scale.value.spanMs / 1000}
             max={0}
             value={atMs === undefined ? 0 : Math.round((atMs - nowMs.value) / 1000)}
             aria-label="Show the site as it was at this time"
@@ -48,30 +59,36 @@ export function Timeline() {
 }
 
 function Picture() {
-  const shareOf = (atMs: number) => 1 - (endMs.value - atMs) / HOUR_MS
+  const { spanMs, tickMs } = scale.value
+  const shareOf = (atMs: number) => 1 - (endMs.value - atMs) / spanMs
   const top = 1.5 * Math.max(1, ...hour.value.map(({ requests }) => requests))
-  const area = (name: 'requests' | 'failed') =>
-    hour.value
-      .filter(one => one[name] > 0)
-      .map(one => {
-        const height = Math.max(2, (HEIGHT * one[name]) / top).toFixed(1)
-        return `M${Math.round(WIDTH * shareOf(one.atMs))} ${HEIGHT}v-${height}h-12V${HEIGHT}z`
-      })
-      .join('')
-  const lastTickMs = Math.floor(endMs.value / TICK_MS) * TICK_MS
+  // One unit is a second. Each step of ten seconds begins at the height of the one before it.
+  const area = (name: 'requests' | 'failed') => {
+    const yOf = (value: number) => (HEIGHT - (value && Math.max(2, (HEIGHT * value) / top))).toFixed(1)
+    const steps = hour.value.map((one, index) => {
+      const earlier = hour.value[index - 1]
+      const isJoined = earlier !== undefined && one.atMs - earlier.atMs < GAP_MS
+      const from = isJoined ? earlier : { ...one, atMs: one.atMs - 10_000 }
+      const [x1, x2] = [from, one].map(({ atMs }) => Math.round((shareOf(atMs) * spanMs) / 1000))
+      return `M${x1} ${HEIGHT}V${yOf(from[name])}L${x2} ${yOf(one[name])}V${HEIGHT}z`
+    })
+    return steps.join('')
+  }
+  const lastTickMs = Math.floor(endMs.value / tickMs) * tickMs
   const ticks = [0, 1, 2, 3, 4, 5]
-    .map(index => lastTickMs - index * TICK_MS)
+    .map(index => lastTickMs - index * tickMs)
     .filter(atMs => Math.abs(shareOf(atMs) - 0.5) < 0.48)
   const changes = liveSite.value?.changes.filter(({ atMs }) => shareOf(atMs) > 0) ?? []
   const marks = changes
     .toSorted((a, b) => Number(b.isTrouble) - Number(a.isTrouble))
     .filter(
-      (one, index, all) => !all.slice(0, index).some(({ atMs }) => Math.abs(atMs - one.atMs) < MARK_MS),
+      (one, index, all) =>
+        !all.slice(0, index).some(({ atMs }) => Math.abs(atMs - one.atMs) < MARK_SHARE * spanMs),
     )
   return (
     <svg aria-hidden="true">
       <rect class="ground" y={HEIGHT - 1} width="100%" height="1" />
-      <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} height={HEIGHT} preserveAspectRatio="none">
+      <svg viewBox={`0 0 ${spanMs / 1000} ${HEIGHT}`} height={HEIGHT} preserveAspectRatio="none">
         <path class="requests" d={area('requests')} />
         <path class="look" d={area('failed')} />
       </svg>

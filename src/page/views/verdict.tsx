@@ -53,15 +53,16 @@ function Problems({ site: { problems, verdict } }: { site: SiteReport }) {
       </li>
     ))
   if (items.length === 0) return null
+  const shown = items.length > PROBLEMS_SHOWN + 1 ? PROBLEMS_SHOWN : items.length
   return (
     <section class="problems">
-      <h2>{verdict.harm === 'none' ? 'Needs a look' : 'Also needs a look'}</h2>
+      <h2>{verdict.server === undefined ? 'Needs a look' : 'Also needs a look'}</h2>
       <div>
-        <ul>{items.slice(0, PROBLEMS_SHOWN)}</ul>
-        {items.length > PROBLEMS_SHOWN && (
+        <ul>{items.slice(0, shown)}</ul>
+        {items.length > shown && (
           <details>
-            <summary>{items.length - PROBLEMS_SHOWN} more</summary>
-            <ul>{items.slice(PROBLEMS_SHOWN)}</ul>
+            <summary>{items.length - shown} more</summary>
+            <ul>{items.slice(shown)}</ul>
           </details>
         )}
       </div>
