@@ -11,8 +11,8 @@ const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; c
 const UNSENT_BYTES_MAX = 1024 * 1024
 /** Time for the last events when the agent ends. */
 const END_MS_MAX = 500
-/** Without events, a comment keeps proxies from closing the stream. */
-const QUIET_SECONDS_MAX = 15
+/** A frozen HAProxy delays the events. A comment then tells the page, which waits 3 s, that the agent lives. */
+const QUIET_SECONDS_MAX = 2
 const HEADERS = {
   'content-type': 'text/event-stream',
   'cache-control': 'no-store, no-transform',
