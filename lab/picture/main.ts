@@ -3,17 +3,19 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { openPage, startBrowser } from '../tier/browser.ts'
-import { eventually } from '../tier/parts.ts'
+import { eventually, part } from '../tier/parts.ts'
 import { loadOn, PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../tier/tier.ts'
 
 /** The lines of the figures show this much traffic before the crash, and a third of it after it. */
-const CALM_MS = 180_000
+const CALM_MS = 120_000
 /** Once the file `$0` exists, the application needs a database that is not there. */
 const APPLICATION = `test -e "$0" && exec "$1" -e "net.connect(5432, '127.0.0.1').on('error', error => {
   console.error(String(error)); process.exit(1) })"; exec "$@"`
 /** Logs of other hosts need a key. */
 const RING = { encrypt: 'c2l4dGVlbiBieXRlIGtleQ==' }
 
+const shrinker = part('pngquant')
+await using browser = await startBrowser() // first, or its start would show in the answer times
 await using tier = await Tier.open()
 const balancer = tier.balancer(
   RING,
@@ -45,11 +47,12 @@ await tier.signal((await servers[1]?.status())?.services[0]?.pid as number, 'TER
 await pause(CALM_MS / 3)
 
 const { link } = JSON.parse(await tier.ask(balancer, 'dashboard', '-o', 'json')) as { link: string }
-await using browser = await startBrowser()
-const page = await openPage(browser, link, { viewport: { width: 1360, height: 910 } })
+const page = await openPage(browser, link, { viewport: { width: 1360, height: 970 } })
 await page.getByRole('heading', { name: 'web-2 keeps crashing.' }).waitFor()
 await page.locator('.lines').getByText('ECONNREFUSED').first().waitFor()
-await page.screenshot({ path: join(import.meta.dirname, '../../docs/dashboard.png') })
+const path = join(import.meta.dirname, '../../docs/dashboard.png')
+await page.screenshot({ path })
+await tier.exec(shrinker, '--force', '--nofs', '--output', path, path)
 await Promise.all(loads.map(load => load.stop()))
 
 function startServer(name: string, host: number): TierAgent {

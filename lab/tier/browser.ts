@@ -12,7 +12,7 @@ export const PHONE = { viewport: { width: 375, height: 740 }, hasTouch: true }
 export function startBrowser(): Promise<Browser> {
   return chromium.launch({
     executablePath: part('chromium'),
-    args: ['--disable-gpu'],
+    args: ['--disable-gpu', '--disable-lcd-text'],
     timeout: BROKEN_MS,
   })
 }

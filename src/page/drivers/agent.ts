@@ -1,6 +1,6 @@
 /** Requests to the agent, and the key for them. */
 import { effect } from '@preact/signals'
-import { isVisible, type Login, login, refusal } from '../state.ts'
+import { contact, isVisible, liveSite, type Login, login, refusal } from '../state.ts'
 import { printable } from '../words.ts'
 
 const STORED = 'muster-login'
@@ -86,5 +86,7 @@ function forgetKey(): void {
   const storage = login.peek()?.role === 'viewer' ? localStorage : sessionStorage
   storage.removeItem(STORED)
   login.value = undefined
+  liveSite.value = undefined
+  contact.value = 'connecting'
   refusal.value = 'Its key is no longer valid.'
 }

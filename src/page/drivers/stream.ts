@@ -15,7 +15,7 @@ import {
 import { AgentError, ask, parse, repeat, request } from './agent.ts'
 
 const RETRY_MS = 400
-/** The agent sends something each second. */
+/** The agent sends something at least each two seconds. */
 const SILENCE_MS_MAX = 3_000
 /** After this time, the connection itself may be dead. */
 const GIVE_UP_MS = 10_000

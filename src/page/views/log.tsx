@@ -29,12 +29,14 @@ export function Log({ node, service }: { node: string; service: string }) {
   return (
     <>
       <h3>Its last lines</h3>
-      <div class="lines" tabIndex={0} role="group" aria-label="Log">
-        <pre>
-          {lines.value?.length === 0 && 'It has written nothing.'}
-          {lines.value?.slice(0, -1).map(line => `${line}\n`)}
-          <b>{lines.value?.at(-1)}</b>
-        </pre>
+      <div class="lines">
+        <div tabIndex={0} role="group" aria-label="Log">
+          <pre>
+            {lines.value?.length === 0 && 'It has written nothing.'}
+            {lines.value?.slice(0, -1).map(line => `${line}\n`)}
+            <b>{lines.value?.at(-1)}</b>
+          </pre>
+        </div>
       </div>
       {problem.value && <p class="hint">The log has stopped: {problem.value}</p>}
     </>

@@ -1,6 +1,6 @@
 /** The last hour, with a slider to look back. */
 import { computed } from '@preact/signals'
-import { contact, HOUR_MS, hour, liveSite, MINUTE_MS, nowMs, wantedMs } from '../state.ts'
+import { contact, HOUR_MS, hour, liveSite, MINUTE_MS, nowMs, seconds, wantedMs } from '../state.ts'
 import { clock } from '../words.ts'
 import { SHAPES } from './mark.tsx'
 
@@ -14,7 +14,7 @@ const WHOLE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
 /** Of marks that are closer than this share of the track, only one is drawn. */
 const MARK_SHARE = 0.013
 /** Samples that are further apart have a gap between them: no agent ran. */
-const GAP_MS = 20_000
+const GAP_MS = 30_000
 
 /** The picture moves only each ten seconds. */
 const endMs = computed(() => Math.ceil(nowMs.value / 10_000) * 10_000)
@@ -62,11 +62,13 @@ function Picture() {
   const { spanMs, tickMs } = scale.value
   const shareOf = (atMs: number) => 1 - (endMs.value - atMs) / spanMs
   const top = 1.5 * Math.max(1, ...hour.value.map(({ requests }) => requests))
+  const newest = seconds.peek().slice(-1)
+  const points = [...hour.value, ...newest.map(one => ({ ...one, atMs: endMs.value }))]
   // One unit is a second. Each step of ten seconds begins at the height of the one before it.
   const area = (name: 'requests' | 'failed') => {
     const yOf = (value: number) => (HEIGHT - (value && Math.max(2, (HEIGHT * value) / top))).toFixed(1)
-    const steps = hour.value.map((one, index) => {
-      const earlier = hour.value[index - 1]
+    const steps = points.map((one, index) => {
+      const earlier = points[index - 1]
       const isJoined = earlier !== undefined && one.atMs - earlier.atMs < GAP_MS
       const from = isJoined ? earlier : { ...one, atMs: one.atMs - 10_000 }
       const [x1, x2] = [from, one].map(({ atMs }) => Math.round((shareOf(atMs) * spanMs) / 1000))
