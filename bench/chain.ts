@@ -35,6 +35,8 @@ export interface BalancerOptions {
   readonly joins?: number
   /** By hand: tags that change are a reload, too; Muster always follows them. */
   readonly updates?: boolean
+  /** Muster only: serves HAProxy's statistics page on port 1936. */
+  readonly hasStatsPage?: boolean
 }
 
 /** One chain. Its processes die with the benchmark. */
@@ -181,12 +183,13 @@ export class Chain implements AsyncDisposable {
     await killAll(`${this.#directory}/`, 'haproxy.cfg')
   }
 
-  #musterBalancer({ slots, joins }: BalancerOptions): Part {
+  #musterBalancer({ slots, joins, hasStatsPage = false }: BalancerOptions): Part {
     const site = `${this.ip(BALANCER_HOST)}:8080`
+    const stats = hasStatsPage && `${this.ip(BALANCER_HOST)}:1936`
     const web = slots === undefined ? {} : { slots }
     const config = {
       node: { name: 'lb', tags: { role: 'balancer' } },
-      balancer: { stats: false, frontends: { http: { bind: site, pool: 'web' } }, pools: { web } },
+      balancer: { stats, frontends: { http: { bind: site, pool: 'web' } }, pools: { web } },
     }
     return this.#configured('lb', BALANCER_HOST, config, joins).agent
   }

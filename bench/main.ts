@@ -20,6 +20,7 @@ import { enclosed } from './enclosure.ts'
 import { hundredTable } from './hundred.ts'
 import { busyTable, idleTable, packagedNode } from './idle.ts'
 import { packetsTable } from './packets.ts'
+import { pageTable } from './page.ts'
 import { journalTable } from './journal.ts'
 import { planTable } from './plan.ts'
 import { proverTable } from './prover.ts'
@@ -53,6 +54,7 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   request: { what: 'processor time of HAProxy for each request', table: requestTable },
   access: { what: 'what the access log costs for each request', table: accessLogTable },
   updates: { what: '10 changes a second: processor time of the balancer', table: updatesTable },
+  page: { what: 'the dashboard with 200 servers: first content, processor time', table: pageTable },
   prover: { what: "how much prove's own client can send", table: proverTable },
   containers: { what: 'services in containers beside processes', table: containersTable },
   sim: { what: 'simulated clusters: speed, size, and a week of churn', table: simulatorTable },

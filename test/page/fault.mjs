@@ -21,5 +21,5 @@ Server.prototype.emit = function (event, request, response) {
   if (event !== 'request') return pass()
   const isCheck = !request.url.includes('id=')
   if (fault === (isCheck ? 'check-fails' : 'errors')) return response.writeHead(500).end('no database')
-  return fault === 'slow' && !isCheck ? setTimeout(pass, 700) : pass()
+  return fault === 'slow' && !isCheck ? setTimeout(pass, 120) : pass()
 }

@@ -2,6 +2,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Load } from '../../lab/load/index.ts'
+import { type Browser, openPage, type Page } from '../../lab/tier/browser.ts'
 import { Hosts } from '../../lab/tier/hosts.ts'
 import { eventually } from '../../lab/tier/parts.ts'
 import {
@@ -63,6 +64,22 @@ export class Ring implements AsyncDisposable {
 
   async verdict(): Promise<Verdict> {
     return (await apiRequest(this.lb.socket, 'GET /v1/site')).site.verdict
+  }
+
+  /** Opens the link that `muster dashboard` prints. */
+  async openPage(browser: Browser, options?: Parameters<typeof openPage>[2]): Promise<Page> {
+    const output = await this.tier.exec(
+      'env',
+      'SUDO_USER=anna',
+      process.execPath,
+      this.tier.program,
+      'dashboard',
+      '--socket',
+      this.lb.socket,
+    )
+    const page = await openPage(browser, /http\S+/.exec(output)?.[0] as string, options)
+    await page.getByText('web-1').first().waitFor()
+    return page
   }
 
   /** Counts the requests of the load that have got no good answer. */

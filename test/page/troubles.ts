@@ -88,7 +88,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     harm: 'users',
   },
   'queue full': {
-    pool: { maxconn: 2, timeouts: { queue: '1s' } },
+    pool: { maxconn: 1, timeouts: { queue: '1s' } },
     cause: fault('slow', SERVERS),
     headline: /requests failed\. Pool web is overloaded\./,
     harm: 'users',

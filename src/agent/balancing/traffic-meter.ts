@@ -104,21 +104,33 @@ export class TrafficMeter {
     this.#waiting = waiting
     if (before === undefined) return undefined
     const seconds = Math.max(1, (worker.atMs - before.atMs) / 1_000)
-    const backends = worker.backends.filter(({ backend }) => backend !== DASHBOARD_BACKEND)
-    const pools = [...groupBy(backends, ({ backend }) => poolOf(backend))].map(([pool, ofPool]) => {
-      const counts = ofPool.map(one => countsSince(earlierOf(before, worker, one), one))
-      const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
-      const [queued, failedCount] = [sumOf(counts, 'queued'), sumOf(counts, 'failed')]
-      const hasWaited = now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0)
-      const figures = figuresOf(counts, seconds, now + queued)
-      const requestCount = sumOf(counts, 'requests')
-      return [pool, { ...figures, requestCount, failedCount, queued, hasWaited }] as const
-    })
+    const pools = [...groupBy(worker.backends, ({ backend }) => poolOf(backend))].map(
+      ([pool, ofPool]) => {
+        const counts = ofPool.map(one => countsSince(earlierOf(before, worker, one), one))
+        const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
+        const [queued, failedCount] = [sumOf(counts, 'queued'), sumOf(counts, 'failed')]
+        const hasWaited = now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0)
+        const figures = figuresOf(counts, seconds, now + queued)
+        const requestCount = sumOf(counts, 'requests')
+        return [pool, { ...figures, requestCount, failedCount, queued, hasWaited }] as const
+      },
+    )
     const all = pools.map(([, figures]) => figures)
     const site = figuresOf(all, 1, sumOf(all, 'waiting'))
     const reading = { atMs: Math.round(clock.wallMs()), site, pools: Object.fromEntries(pools) }
     this.#keep(reading)
     return reading
+  }
+
+  /** Counts the requests that have failed since the last reading. @throws RuntimeSocketError */
+  async countNewFailures(): Promise<number> {
+    const worker = await this.#readWorker()
+    const before = this.#worker
+    if (before === undefined) return 0
+    return sumOf(
+      worker.backends.map(one => countsSince(earlierOf(before, worker, one), one)),
+      'failed',
+    )
   }
 
   /** Reads the counters of all servers, which takes longer. @throws RuntimeSocketError */
@@ -156,7 +168,8 @@ export class TrafficMeter {
         ...one,
         unanswered: Math.max(one.unanswered, before(one)),
       })
-      return { ...worker, backends: worker.backends.map(corrected) }
+      const backends = worker.backends.filter(({ backend }) => backend !== DASHBOARD_BACKEND)
+      return { ...worker, backends: backends.map(corrected) }
     }
   }
 
@@ -191,7 +204,8 @@ function countsSince(before: BackendCounters | undefined, now: BackendCounters) 
   const since = (name: Exclude<keyof BackendCounters, 'backend'>) =>
     Math.max(0, now[name] - (before?.[name] ?? 0))
   const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
-  const failed = since('errors') + since('unanswered') + brokenOff
+  // A connection that the server resets before its answer counts on both sides.
+  const failed = Math.max(since('errors') + since('unanswered'), brokenOff)
   return { requests: since('requests'), failed, queued: now.queued, answerMs: now.responseMs }
 }
 

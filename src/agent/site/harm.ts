@@ -45,6 +45,8 @@ export interface Observed {
   /** Pools for whose first server requests wait at this moment. */
   readonly waitingPools: readonly string[]
   readonly hasUnheardBalancer: boolean
+  /** Requests that have failed since the last reading. */
+  readonly newFailures: number
 }
 
 /** From this share of failed requests in the last 10 s, the harm is `users`. */
@@ -145,7 +147,9 @@ export class HarmTracker {
     const isHurting = EFFECTS.indexOf(effect) < EFFECTS.indexOf('failing') || this.#failsOften()
     const harm = isHurting ? 'users' : 'reserve'
     const { sinceMs } = current
-    return { harm, effect, ...this.#describe(observed), sinceMs, ...this.#hurtSince(sinceMs) }
+    const hurt = this.#hurtSince(sinceMs)
+    const failed = hurt.failed + observed.newFailures
+    return { harm, effect, ...this.#describe(observed), sinceMs, ...hurt, failed }
   }
 
   #describe({ node, troubles }: Observed): Pick<BalancerHarm, 'trouble' | 'detail'> {
@@ -186,7 +190,7 @@ export class HarmTracker {
     this.#over = { ...NO_HARM, trouble, detail, sinceMs, untilMs, ...hurt }
   }
 
-  #effectOf({ troubles, emptyPools, waitingPools, hasUnheardBalancer }: Observed): Effect {
+  #effectOf({ troubles, emptyPools, waitingPools, hasUnheardBalancer, newFailures }: Observed): Effect {
     const newest = this.#readings.at(-1)?.pools ?? {}
     const isUnserved = (pool: string) =>
       this.#unservedPools.has(pool) || waitingPools.includes(pool) || (newest[pool]?.failed ?? 0) > 0
@@ -199,7 +203,7 @@ export class HarmTracker {
       unserved: this.#unservedPools.size > 0,
       expired: has('certificate-expired'),
       silent: has('no-requests'),
-      failing: has('requests-fail'),
+      failing: has('requests-fail') || newFailures > 0,
       queue: has('requests-queue'),
       idle: emptyPools.length > 0,
       'no-certificate': has('certificate-missing'),

@@ -9,10 +9,9 @@ import { sentenceOf } from '../findings/sentence.ts'
 import type { CertificateMessage } from '../sentences/codes.ts'
 import { joinNames } from '../sentences/to-sentence.ts'
 import type { HarmMessage } from './other-balancers.ts'
-import { noteOf } from './troubles.ts'
+import { byName, noteOf } from './troubles.ts'
 
 const NO_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
-const byName = new Intl.Collator('en', { numeric: true }).compare
 
 /** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
 export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): SitePool[] {

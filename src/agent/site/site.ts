@@ -251,12 +251,17 @@ export class Site implements SiteBackend {
     const { sources, balancing } = this.#deps
     const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
     const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
-    if (this.#bye !== undefined) return
-    const atMs = Math.round(sources.clock.wallMs())
     const findings = findingsOf(facts)
     const troubles = troublesOf(findings)
+    // The headline must not say that users are not affected until the next reading shows that they are.
+    const mayHaveFailures = troubles.length > 0 && !this.#tracker.isDown
+    const newFailures = mayHaveFailures
+      ? await balancing.traffic.countNewFailures().catch(ignoreHaproxyError)
+      : 0
+    if (this.#bye !== undefined) return
+    const atMs = Math.round(sources.clock.wallMs())
     this.#own = this.#tracker.judge({
-      ...{ atMs, node: facts.node, troubles },
+      ...{ atMs, node: facts.node, troubles, newFailures: newFailures ?? 0 },
       emptyPools: facts.pools.filter(({ ready }) => ready === 0).map(({ name }) => name),
       waitingPools: [...balancing.balancer.countWaiting()]
         .filter(([, { now }]) => now > 0)
@@ -290,7 +295,11 @@ export class Site implements SiteBackend {
     const all = [this.#ownMessage(), ...this.#others.messages()]
     const verdict = verdictOf(all)
     const server = trouble && report.serverOf(trouble.first)
-    const more = verdict.harm === 'none' ? report.calmSummary(pools) : report.whoCarries(pools, server)
+    const isEmpty = trouble?.first.code === 'pool-empty'
+    const more =
+      verdict.harm === 'none'
+        ? report.calmSummary(pools)
+        : report.whoCarries(pools, isEmpty ? undefined : server)
     const problems = findings.filter(({ severity }) => severity === 'wrong').slice(0, PROBLEMS_MAX)
     return {
       ...{ name: config().dashboard.name, colour: config().dashboard.colour, node },

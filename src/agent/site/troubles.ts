@@ -89,6 +89,9 @@ const VAGUE: readonly Code[] = [
   ...(['alone', 'pool-empty', 'pool-below-minimum', 'requests-fail'] as const),
 ]
 
+/** Sorts `web-2` before `web-10`. */
+export const byName = new Intl.Collator('en', { numeric: true }).compare
+
 /** Findings that have the same phrase. */
 export interface Trouble {
   /** For example `web-1 and web-2 are frozen`, and `web-1 and web-2 were frozen`. */
@@ -110,8 +113,8 @@ export function troublesOf(findings: readonly Finding[]): Trouble[] {
     group.names.add(isAboutNode(finding) ? finding.about.facts.node : finding.about.name)
   }
   return [...groups.values()].map(({ first, names }) => ({
-    words: wordsOf(phraseOf(first), [...names], 0),
-    pastWords: wordsOf(phraseOf(first), [...names], 2),
+    words: wordsOf(phraseOf(first), [...names].sort(byName), 0),
+    pastWords: wordsOf(phraseOf(first), [...names].sort(byName), 2),
     isVague: VAGUE.includes(first.code),
     first,
   }))
@@ -131,7 +134,9 @@ export function causeOf(finding: Finding): string {
   if (code === 'pool-empty' && about.worstFinding !== undefined) return causeOf(about.worstFinding)
   const isCrash = code === 'crashed' || code === 'crash-loop' || code === 'quarantined'
   const quote = isCrash ? quoteLine(about.service?.errorLine) : undefined
-  return quote === undefined ? `${sentenceOf(finding)}.` : `The last error of ${about.name}: ${quote}.`
+  return quote === undefined
+    ? `${sentenceOf(finding).replace(/^(the|pool|no|all) /, word => word[0]?.toUpperCase() + word.slice(1))}.`
+    : `The last error of ${about.name}: ${quote}.`
 }
 
 function phraseOf({ code, about: { service, warning, facts } }: Finding): Phrase {

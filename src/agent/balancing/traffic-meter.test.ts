@@ -1,0 +1,56 @@
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../lab/simulator/index.ts'
+import type { BackendCounters } from '../../haproxy/index.ts'
+import { TrafficMeter } from './traffic-meter.ts'
+
+const ZERO = {
+  requests: 0,
+  errors: 0,
+  unanswered: 0,
+  responseErrors: 0,
+  serverAborts: 0,
+  queued: 0,
+  responseMs: 0,
+}
+
+/** @param answers HAProxy's counters at each question. The last ones stay */
+async function totalsAfter(
+  readings: number,
+  ...answers: (Partial<BackendCounters> & { pid?: number })[]
+) {
+  const meter = new TrafficMeter({
+    clock: new VirtualClock(),
+    serverStatistics: async () => [],
+    countWaiting: () => new Map(),
+    workerCounters: async () => {
+      const { pid = 1, ...counters } = (answers.length > 1 ? answers.shift() : answers[0]) ?? {}
+      return { pid, backends: [{ backend: 'web.unsafe', ...ZERO, ...counters }] }
+    },
+  })
+  for (let i = 0; i < readings; i++) await meter.read()
+  return meter.history().totals['web']
+}
+
+test('a reload, after which HAProxy counts from 0, is no drop in traffic', async () => {
+  const answers = [
+    { requests: 900, errors: 7 },
+    { requests: 1_000, errors: 7 },
+    { pid: 2, requests: 100, errors: 1 },
+  ]
+  expect(await totalsAfter(3, ...answers)).toEqual({ requests: 200, failed: 1 })
+})
+
+test('a request without an answer counts as failed, but counters that change while they are read do not', async () => {
+  expect(await totalsAfter(2, {}, { unanswered: 1 })).toMatchObject({ failed: 1 })
+  expect(await totalsAfter(4, {}, { unanswered: 1 }, {}, { unanswered: -1 }, {})).toMatchObject({
+    failed: 0,
+  })
+})
+
+test('an answer that breaks off counts once, and a stream that only times out does not count', async () => {
+  expect(await totalsAfter(2, {}, { responseErrors: 1, serverAborts: 1 })).toMatchObject({ failed: 1 })
+  expect(await totalsAfter(2, {}, { errors: 1, responseErrors: 1, serverAborts: 1 })).toMatchObject({
+    failed: 1,
+  })
+  expect(await totalsAfter(2, {}, { serverAborts: 1 })).toMatchObject({ failed: 0 })
+})

@@ -1,0 +1,98 @@
+import { expect, test } from 'vitest'
+import { headlineOf } from '../../api/index.ts'
+import type { Finding } from '../findings/cases.ts'
+import type { Facts } from '../findings/facts.ts'
+import { HarmTracker } from './harm.ts'
+import { troublesOf } from './troubles.ts'
+import { verdictOf } from './verdict.ts'
+
+const facts = { node: 'lb', pools: [], records: [] } as unknown as Facts
+const finding = (code: Finding['code'], name: string): Finding => ({
+  code,
+  severity: 'wrong',
+  about: { facts, name },
+})
+
+/** @returns a function that lets seconds pass, and gives the harm and the headline after them */
+function balancer() {
+  const tracker = new HarmTracker()
+  let atMs = 1e12
+  return (
+    seconds: number,
+    { requests = 100, failed = 0, waiting = 0, otherRate = 0 } = {},
+    ...causes: Finding[]
+  ) => {
+    let line = ''
+    for (let i = 0; i < seconds; i++) {
+      atMs += 1_000
+      const site = { requests, failed, waiting }
+      const web = {
+        ...site,
+        requestCount: requests,
+        failedCount: failed,
+        queued: 0,
+        hasWaited: waiting > 0,
+      }
+      tracker.addSecond(atMs, { atMs, site, pools: { web } }, otherRate)
+      const ofTraffic = tracker.warnings().map((warning): Finding => {
+        const name = 'pool' in warning ? 'web' : 'lb'
+        return {
+          code: warning.code as Finding['code'],
+          severity: 'wrong',
+          about: { facts, name, warning },
+        }
+      })
+      const pools = waiting > 0 ? ['web'] : []
+      const own = tracker.judge({
+        ...{ atMs, node: 'lb', troubles: troublesOf([...causes, ...ofTraffic]) },
+        ...{ emptyPools: pools, waitingPools: pools, hasUnheardBalancer: false, newFailures: 0 },
+      })
+      line = `${own.harm}: ${headlineOf(verdictOf([{ ...own, balancer: 'lb' }]))}`
+    }
+    return line
+  }
+}
+
+test('for ten minutes after a trouble, the headline says how long users have waited', () => {
+  const after = balancer()
+  expect(after(5)).toBe('none: All is well.')
+  expect(after(4, { waiting: 9 }, finding('pool-empty', 'web'))).toBe(
+    'users: Users are waiting. Pool web has no server.',
+  )
+  expect(after(599)).toBe('none: Users waited for 4 s. It is over.')
+  expect(after(2)).toBe('none: All is well.')
+})
+
+test('the harm is `users` from 5 % of failed requests in the last 10 s', () => {
+  const after = balancer()
+  expect(after(10, { failed: 4 })).toBe('reserve: Pool web has errors. 40 requests failed.')
+  expect(after(1, { failed: 14 })).toBe('users: 54 requests failed. Pool web has errors.')
+  expect(after(10)).toBe('none: 54 requests failed. It is over.')
+})
+
+test('the headline keeps the cause of failed requests after the server is back', () => {
+  const after = balancer()
+  const frozen = finding('frozen', 'web-2')
+  after(10)
+  expect(after(1, {}, frozen)).toBe('reserve: web-2 is frozen. Users are not affected.')
+  after(1, { failed: 1 }, frozen)
+  expect(after(1)).toBe('reserve: web-2 was frozen. 1 request failed.')
+  expect(after(20, {}, frozen)).toBe('reserve: web-2 is frozen. 1 request failed, but that is over.')
+})
+
+test('a busy site that suddenly gets no requests is a harm, unless another balancer gets them', () => {
+  const [busy, moved, quiet] = [balancer(), balancer(), balancer()]
+  for (const after of [busy, moved]) after(60)
+  quiet(60, { requests: 3 })
+  expect(busy(30, { requests: 0 })).toBe('users: Users may not reach the site. lb gets no requests.')
+  expect(busy(1)).toBe('none: All is well.')
+  expect(moved(5, { requests: 0, otherRate: 100 })).toBe('none: All is well.')
+  expect(quiet(5, { requests: 0 })).toBe('none: All is well.')
+})
+
+test('the headline names two troubles, and servers with the same trouble together', () => {
+  const frozen = [10, 2, 1, 3].map(number => finding('frozen', `web-${number}`))
+  expect(balancer()(1, {}, ...frozen, finding('journal', 'lb'))).toBe(
+    'reserve: web-1 and 3 more are frozen, and the disk of lb is full or read-only. Users are not affected.',
+  )
+})
