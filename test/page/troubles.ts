@@ -88,7 +88,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     harm: 'users',
   },
   'queue full': {
-    pool: { maxconn: 1, timeouts: { queue: '1s' } },
+    pool: { max_connections: 1, timeouts: { queue: '1s' } },
     cause: fault('slow', SERVERS),
     headline: /requests failed\. Pool web is overloaded\./,
     harm: 'users',
@@ -99,7 +99,15 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
       await ring.tier.exec('sh', '-c', `cat /dev/zero > ${ring.lb.directory}/s/full; true`)
       // The journal needs a new block of the disk only after some records.
       for (let i = 0; i < 4; i++)
-        await ring.tier.ask(ring.agents['web-1'], 'tags', '--set', `x=${String(i).repeat(400)}`)
+        await ring.tier.exec(
+          process.execPath,
+          ring.tier.program,
+          'tags',
+          '--rpc-addr',
+          ring.agents['web-1'].rpc,
+          '--set',
+          `x=${String(i).repeat(400)}`,
+        )
     },
     headline: /The disk of lb is full or read-only\./,
   },

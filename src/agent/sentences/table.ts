@@ -279,7 +279,7 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
   'requests-fail':
     '{failed|request} for pool {pool} failed in the last 10 s; to see which: muster logs access',
   'requests-queue':
-    'all servers of pool {pool} have reached their maxconn, and its queue has {queued|request}; add servers, or raise maxconn',
+    'all servers of pool {pool} have reached their max_connections, and its queue has {queued|request}; add servers, or raise max_connections',
   'no-requests':
     'no request arrives, after {rate} a second before; check DNS, the firewall and the network in front of the balancers',
   'other-balancer': '{balancer} reports: {trouble}',

@@ -56,6 +56,8 @@ const QUEUE_READINGS = 3
 /** A site is busy with this many requests a second, for a minute, with hardly a pause. */
 const BUSY = { rateMin: 10, seconds: 60, activeSecondsMin: 55 }
 const SILENT_SECONDS = 5
+/** The last second of a trouble is counted up to this long after its end. */
+const LATE_MS = 2_000
 
 /** One second in which users were hurt. */
 interface Hurt {
@@ -173,11 +175,10 @@ export class HarmTracker {
     const { sinceMs = 0, untilMs = 0 } = this.#over
     this.#current = undefined
     if (ended !== undefined) this.#remember(ended.sinceMs, atMs, ended.cause)
-    // The last second of a trouble is counted after its end.
-    else if (this.lastHurtMs - untilMs < 2_000)
-      this.#over = { ...this.#over, ...this.#hurtSince(sinceMs) }
     // A trouble can also begin and end between two passes.
-    else this.#remember(this.lastHurtMs, this.lastHurtMs, undefined)
+    else if (this.lastHurtMs - untilMs >= LATE_MS)
+      this.#remember(this.lastHurtMs, this.lastHurtMs, undefined)
+    else if (atMs - untilMs < 2 * LATE_MS) this.#over = { ...this.#over, ...this.#hurtSince(sinceMs) }
     return atMs - (this.#over.untilMs ?? 0) < RECENT_MS ? this.#over : NO_HARM
   }
 

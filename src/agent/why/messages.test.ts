@@ -65,7 +65,7 @@ test('an answer is the same after decoding, and has the name of the agent that s
 test('the bytes of an answer stay the same, and answers of older agents are read', () => {
   const { probe: _, drift: __, ...server } = SERVER
   const rows = [
-    '["s","app","backoff",60000,2,812,"exit status 3","web",3000,"no database",1,[3000,3001],["GET /up","connect ECONNREFUSED",0,"",2,0],"exit status 4"]',
+    '["s","app","backoff",60000,2,812,"exit status 3","web",3000,"no database",1,[3000,3001],["GET /up","connect ECONNREFUSED",0,"",2,0],"exit status 4",0,0]',
     '["p","web",2,3,1,10000,0]',
     '["b","web","web-2","10.0.0.7:3000","down","announced ready",1,"DOWN",1,42,1,["L7STS",500,1,"Internal Server Error",3],[1,0,4,9,1,0,0,0,0,1,1,-1],0,0,"announced"]',
   ]
@@ -73,7 +73,7 @@ test('the bytes of an answer stay the same, and answers of older agents are read
   expect(Buffer.from(answer).toString()).toBe(`[${rows.join(',')}]`)
   const older = rows
     .join(',')
-    .replace(',2,0],"exit status 4"]', ',2]]')
+    .replace(',2,0],"exit status 4",0,0]', ',2]]')
     .replace('10000,0]', '10000]')
     .replace(',"announced"]', ']')
   const { why: ___, ...told } = server
