@@ -40,6 +40,8 @@ interface DashboardDeps {
 /** While the agent is down, no other user can take a port below 1024 and collect the keys of open pages. */
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
+const NOT_REVOKED_ON_DISK =
+  'the keys no longer work, but the disk cannot be written. Before the next agent starts, make sure that dashboard-keys.json in state_dir is gone'
 const NOT_SAVED = 'The key cannot be saved, so it ends with this agent. Is the disk full?'
 
 export class Dashboard {
@@ -110,6 +112,7 @@ export class Dashboard {
         if (revoked.length === 0)
           throw new NotFoundError('no key has this id or user; see: muster dashboard --list')
         record(user, `--revoke ${which}`)
+        if (!keys.isSaved) throw new RefusedError(NOT_REVOKED_ON_DISK)
         return revoked
       },
     }

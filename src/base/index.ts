@@ -28,6 +28,7 @@ export {
   mayShowSecret,
   withoutSecrets,
 } from './secrets.ts'
+export { sumOf } from './sum-of.ts'
 export { TickTimer } from './tick-timer.ts'
 export { deferred, withTimeout } from './timeout.ts'
 export { VERSION } from './version.ts'

@@ -1,5 +1,5 @@
 import type { Figures, TrafficHistory } from '../../api/index.ts'
-import { type Clock, groupBy } from '../../base/index.ts'
+import { type Clock, groupBy, sumOf } from '../../base/index.ts'
 import type {
   BackendCounters,
   Balancer,
@@ -60,7 +60,6 @@ export class TrafficMeter {
   #statistics: { readonly byName: Map<string, ServerStatistics>; readonly atMs: number } | undefined
   /** By `pool address`. */
   #servers = new Map<string, ServerTraffic>()
-  #recent: Reading[] = []
   #readingCount = 0
   readonly #history = {
     seconds: [] as TrafficHistory['seconds'][number][],
@@ -70,11 +69,6 @@ export class TrafficMeter {
 
   constructor(deps: MeterDeps) {
     this.#deps = deps
-  }
-
-  /** The last ten readings, the newest last. */
-  get recent(): readonly Reading[] {
-    return this.#recent
   }
 
   history(): TrafficHistory {
@@ -161,22 +155,21 @@ export class TrafficMeter {
    */
   async #readWorker(): Promise<WorkerCounters> {
     for (let tries = 1; ; tries++) {
-      const worker = await this.#deps.workerCounters()
+      const { pid, backends } = await this.#deps.workerCounters()
+      const worker = { pid, backends: backends.filter(({ backend }) => backend !== DASHBOARD_BACKEND) }
       const before = (one: BackendCounters) => earlierOf(this.#worker, worker, one)?.unanswered ?? 0
       if (tries < 3 && worker.backends.some(one => one.unanswered > before(one))) continue
       const corrected = (one: BackendCounters) => ({
         ...one,
         unanswered: Math.max(one.unanswered, before(one)),
       })
-      const backends = worker.backends.filter(({ backend }) => backend !== DASHBOARD_BACKEND)
-      return { ...worker, backends: backends.map(corrected) }
+      return { pid, backends: worker.backends.map(corrected) }
     }
   }
 
   #keep(reading: Reading): void {
     const { seconds, hour, totals } = this.#history
     const { atMs, site, pools } = reading
-    this.#recent = [...this.#recent, reading].slice(-RECENT_READINGS)
     if (seconds.push({ atMs, ...site }) > SECONDS_KEPT) seconds.shift()
     if (++this.#readingCount % 10 === 0) {
       const ten = seconds.slice(-10)
@@ -229,11 +222,4 @@ function figuresOf(
   const hasTime = requests >= ANSWER_RATE_MIN && sumOf(timed, 'requests') > 0
   const answerMs = hasTime ? Math.round(totalMs / sumOf(timed, 'requests')) : undefined
   return { requests, failed: perSecond(sumOf(parts, 'failed')), waiting, answerMs }
-}
-
-export function sumOf<K extends string>(
-  list: readonly Readonly<Record<K, number>>[],
-  field: K,
-): number {
-  return list.reduce((sum, one) => sum + one[field], 0)
 }

@@ -47,10 +47,17 @@ export class Changes {
       const words = `${record.member} ${record.event === 'join' ? 'joined' : 'left'}`
       return { what: words, why, who: 'muster', isTrouble: false }
     }
-    if (record.kind !== 'harm' || record.trouble === this.#lastTrouble) return undefined
-    this.#lastTrouble = record.trouble
-    const isTrouble = record.harm !== 'none'
-    if (!isTrouble && record.users === '') return undefined // `All is well.`
-    return { what: record.trouble.replace(/\.$/, ''), why: record.users, who: 'muster', isTrouble }
+    if (record.kind !== 'harm') return undefined
+    const trouble = record.harm === 'none' ? '' : record.trouble
+    if (trouble === this.#lastTrouble) return undefined
+    this.#lastTrouble = trouble
+    if (trouble === '')
+      return {
+        what: 'The trouble is over',
+        why: record.users && record.trouble,
+        who: 'muster',
+        isTrouble: false,
+      }
+    return { what: trouble.replace(/\.$/, ''), why: '', who: 'muster', isTrouble: true }
   }
 }

@@ -34,7 +34,7 @@ function balancer() {
         hasWaited: waiting > 0,
       }
       tracker.addSecond(atMs, { atMs, site, pools: { web } }, otherRate)
-      const ofTraffic = tracker.warnings().map((warning): Finding => {
+      const ofTraffic = tracker.traffic.warnings().map((warning): Finding => {
         const name = 'pool' in warning ? 'web' : 'lb'
         return {
           code: warning.code as Finding['code'],
@@ -63,6 +63,23 @@ test('for ten minutes after a trouble, the headline says how long users have wai
   expect(after(2)).toBe('none: All is well.')
 })
 
+test('a second trouble adds to the first one, and does not hide it', () => {
+  const after = balancer()
+  for (const seconds of [17, 1]) {
+    after(seconds, { waiting: 9 }, finding('pool-empty', 'web'))
+    after(30)
+  }
+  after(5, {}, finding('frozen', 'web-2'))
+  expect(after(1)).toBe('none: Users waited for 18 s. It is over.')
+})
+
+test('failed requests are not forgotten during a long trouble', () => {
+  const after = balancer()
+  after(1, { failed: 50 }, finding('frozen', 'web-2'))
+  after(900, {}, finding('frozen', 'web-2'))
+  expect(after(1)).toBe('none: 50 requests failed. It is over.')
+})
+
 test('the harm is `users` from 5 % of failed requests in the last 10 s', () => {
   const after = balancer()
   expect(after(10, { failed: 4 })).toBe('reserve: Pool web has errors. 40 requests failed.')
@@ -85,7 +102,9 @@ test('a busy site that suddenly gets no requests is a harm, unless another balan
   for (const after of [busy, moved]) after(60)
   quiet(60, { requests: 3 })
   expect(busy(30, { requests: 0 })).toBe('users: Users may not reach the site. lb gets no requests.')
-  expect(busy(1)).toBe('none: All is well.')
+  busy(1, { requests: 1 }) // a scanner
+  expect(busy(900, { requests: 0 })).toMatch(/^users/)
+  expect(busy(3)).toBe('none: Users may have been affected. It is over.')
   expect(moved(5, { requests: 0, otherRate: 100 })).toBe('none: All is well.')
   expect(quiet(5, { requests: 0 })).toBe('none: All is well.')
 })

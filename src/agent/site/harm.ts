@@ -1,22 +1,38 @@
 /** Decides how much the users of one balancer are harmed. */
 import type { Harm } from '../../api/index.ts'
-import { RECENT_READINGS, type Reading, sumOf } from '../balancing/traffic-meter.ts'
+import { sumOf } from '../../base/index.ts'
+import type { Reading } from '../balancing/traffic-meter.ts'
 import { RECENT_MS } from '../findings/rules.ts'
-import type { Warning } from '../sentences/codes.ts'
-import { causeOf, type Trouble } from './troubles.ts'
+import { TrafficWatch } from './traffic-watch.ts'
+import { causeOf, inSentence, type Trouble } from './troubles.ts'
 
-/**
- * What users meet now, the worst first. `unserved`: a pool is empty, and its requests have waited or failed.
- * `idle`: a pool is empty, but no request has come. `unsure`: another balancer is not heard.
- */
+export const HARMS = ['none', 'reserve', 'users'] as const
+
+/** With these effects, the harm is `users`. `unserved`: a pool is empty, and its requests have waited or failed. */
+const USERS_EFFECTS = ['down', 'waiting', 'unserved', 'expired', 'silent'] as const
+/** `idle`: a pool is empty, but no request has come. `unsure`: another balancer is not heard. */
+const HARMLESS_EFFECTS = ['idle', 'unsure', 'none'] as const
+/** What users meet now, the worst first. */
 export const EFFECTS = [
-  ...(['down', 'waiting', 'unserved', 'expired', 'silent'] as const), // these mean `users`
-  ...(['failing', 'queue', 'idle', 'no-certificate', 'unsure', 'none'] as const),
+  ...USERS_EFFECTS,
+  'failing',
+  'queue',
+  'no-certificate',
+  ...HARMLESS_EFFECTS,
 ] as const
 export type Effect = (typeof EFFECTS)[number]
 
-/** What one balancer says of its users. For ten minutes after a trouble, it is about that trouble. */
-export interface BalancerHarm {
+/** What users have met during a trouble. */
+interface Tally {
+  failed: number
+  waitedSeconds: number
+  downSeconds: number
+  /** Also true for effects that cannot be counted, such as an expired certificate. */
+  wasFelt: boolean
+}
+
+/** What one balancer says of its users. Without harm, it is about the troubles of the last ten minutes. */
+export interface BalancerHarm extends Readonly<Tally> {
   readonly harm: Harm
   readonly effect: Effect
   /** For example `web-2 crashed`. Empty if there was no trouble. */
@@ -25,15 +41,15 @@ export interface BalancerHarm {
   /** Wall clock times of the trouble's start and end. */
   readonly sinceMs?: number | undefined
   readonly untilMs?: number | undefined
-  /** Sums for the trouble, but for ten minutes at most. */
-  readonly failed: number
-  readonly waitedSeconds: number
-  readonly downSeconds: number
 }
 
+const NO_TALLY: Tally = { failed: 0, waitedSeconds: 0, downSeconds: 0, wasFelt: false }
 export const NO_HARM: BalancerHarm = {
-  ...{ harm: 'none', effect: 'none', trouble: '', detail: '' },
-  ...{ failed: 0, waitedSeconds: 0, downSeconds: 0 },
+  harm: 'none',
+  effect: 'none',
+  trouble: '',
+  detail: '',
+  ...NO_TALLY,
 }
 
 export interface Observed {
@@ -49,203 +65,150 @@ export interface Observed {
   readonly newFailures: number
 }
 
-/** From this share of failed requests in the last 10 s, the harm is `users`. */
-const FAILED_SHARE = 0.05
-/** Requests queue in every short peak. A queue counts if it lasts for this many readings. */
-const QUEUE_READINGS = 3
-/** A site is busy with this many requests a second, for a minute, with hardly a pause. */
-const BUSY = { rateMin: 10, seconds: 60, activeSecondsMin: 55 }
-const SILENT_SECONDS = 5
-/** The last second of a trouble is counted up to this long after its end. */
-const LATE_MS = 2_000
-
-/** One second in which users were hurt. */
-interface Hurt {
-  readonly atMs: number
-  readonly failed: number
-  readonly waitedSeconds: number
-  readonly downSeconds: number
+/** The time from the start of a trouble until nothing is wrong any more. */
+interface Incident {
+  readonly sinceMs: number
+  untilMs?: number | undefined
+  readonly tally: Tally
+  /** The last known cause. `words` are in the past tense. */
+  cause?: { readonly words: string; readonly detail: string }
+  unservedPools: readonly string[]
 }
 
-/** The last known cause of a trouble. `words` are in the past tense. */
-interface Cause {
-  readonly words: string
-  readonly detail: string
-}
+/** An incident goes on after a pause of up to this time, because its last second is counted late. */
+const PAUSE_MS_MAX = 2_000
+/** After this many readings without an answer, HAProxy counts as down. It may be frozen. */
+const MISSED_READINGS_MAX = 3
 
-/** Follows the troubles of one balancer from their start to ten minutes after their end. */
+/** Follows the incidents of one balancer from their start to ten minutes after their end. */
 export class HarmTracker {
-  /** True from the end of HAProxy until it answers again. */
-  isDown = false
-  #hurts: Hurt[] = []
-  #readings: readonly Reading[] = []
-  /** Requests a second, in the last minute and the seconds of a silence. */
-  #rates: number[] = []
-  /** The rate before the silence began, and the time. */
-  #silence: { readonly rate: number; readonly atMs: number } | undefined
-  #unservedPools = new Set<string>()
-  #current: { readonly sinceMs: number; cause?: Cause } | undefined
-  #over = NO_HARM
+  readonly traffic = new TrafficWatch()
+  #isDown = false
+  #missedReadings = 0
+  /** The newest is last. Only the last one can be without an end. */
+  #incidents: Incident[] = []
 
-  /** The last second in which a request failed or waited, or HAProxy was down. */
-  get lastHurtMs(): number {
-    return this.#hurts.at(-1)?.atMs ?? 0
+  /** True from the end of HAProxy until it answers again. */
+  get isDown(): boolean {
+    return this.#isDown
   }
 
-  /** True if a busy site has had no request for two seconds. Another balancer may have them. */
-  get isGettingSilent(): boolean {
-    return this.#rateBeforeSilence(2) !== undefined
+  haproxyEnded(): void {
+    this.#isDown = true
   }
 
   /**
    * Call this each second.
    * @param reading undefined if HAProxy has not answered
    * @param otherRate requests a second on other balancers
+   * @returns true if this second can change the headline
    */
-  addSecond(atMs: number, reading: Reading | undefined, otherRate: number): void {
+  addSecond(atMs: number, reading: Reading | undefined, otherRate: number): boolean {
+    this.#missedReadings = reading === undefined ? this.#missedReadings + 1 : 0
+    const wasDown = this.#isDown || this.#missedReadings >= MISSED_READINGS_MAX
+    this.#isDown = wasDown && reading === undefined
+    const hasOtherWarnings = reading !== undefined && this.traffic.add(reading, otherRate)
     const pools = Object.values(reading?.pools ?? {})
     const failed = sumOf(pools, 'failedCount')
-    const waitedSeconds = Number(pools.some(({ hasWaited }) => hasWaited))
-    const hurt = { atMs, failed, waitedSeconds, downSeconds: Number(this.isDown) }
-    this.#hurts = this.#hurts.filter(one => atMs - one.atMs < RECENT_MS)
-    if (failed + waitedSeconds + hurt.downSeconds > 0) this.#hurts.push(hurt)
-    if (reading === undefined) return
-    this.#readings = [...this.#readings, reading].slice(-RECENT_READINGS)
-    this.#rates = [...this.#rates, reading.site.requests].slice(-BUSY.seconds - SILENT_SECONDS)
-    const rate = this.#rateBeforeSilence(SILENT_SECONDS)
-    if (rate !== undefined) this.#silence ??= { rate, atMs }
-    const isOld = atMs - (this.#silence?.atMs ?? atMs) >= RECENT_MS
-    if (reading.site.requests > 0 || otherRate > 0 || isOld) this.#silence = undefined
-  }
-
-  /** Returns what the traffic shows. These warnings become findings. */
-  warnings(): Warning[] {
-    const newest = Object.entries(this.#readings.at(-1)?.pools ?? {})
-    const ofPools = newest.flatMap(([pool, { queued }]): Warning[] => {
-      const readings = this.#readings.flatMap(({ pools }) => pools[pool] ?? [])
-      const failed = sumOf(readings, 'failedCount')
-      const queues = readings.slice(-QUEUE_READINGS).filter(one => one.queued > 0)
-      return [
-        ...(queues.length === QUEUE_READINGS
-          ? [{ code: 'requests-queue', pool, queued } as const]
-          : []),
-        ...(failed > 0 ? [{ code: 'requests-fail', pool, failed } as const] : []),
-      ]
-    })
-    const rate = this.#silence?.rate
-    return rate === undefined ? ofPools : [...ofPools, { code: 'no-requests', rate }]
+    const hasWaited = pools.some(pool => pool.hasWaited)
+    if (failed === 0 && !hasWaited && !wasDown) return hasOtherWarnings
+    const { tally } = this.#openIncident(atMs)
+    tally.failed += failed
+    tally.waitedSeconds += Number(hasWaited)
+    tally.downSeconds += Number(wasDown)
+    tally.wasFelt = true
+    return true
   }
 
   judge(observed: Observed): BalancerHarm {
-    const { atMs, node, troubles } = observed
-    if (troubles.length === 0 && !this.isDown) return this.#endTrouble(atMs)
-    const current = (this.#current ??= { sinceMs: atMs })
+    const { atMs, node, troubles, emptyPools, waitingPools, newFailures } = observed
+    if (troubles.length === 0 && !this.#isDown) return this.#afterIncidents(atMs)
+    const incident = this.#openIncident(atMs)
     const cause = troubles.find(({ isVague }) => !isVague)
     // A server that crashes also has errors for some seconds.
-    if (cause !== undefined && (current.cause === undefined || cause.first.code !== 'errors'))
-      current.cause = { words: cause.pastWords, detail: causeOf(cause.first) }
-    if (this.isDown) current.cause = { words: `HAProxy on ${node} was down`, detail: '' }
-    const effect = this.#effectOf(observed)
-    const isHurting = EFFECTS.indexOf(effect) < EFFECTS.indexOf('failing') || this.#failsOften()
-    const harm = isHurting ? 'users' : 'reserve'
-    const { sinceMs } = current
-    const hurt = this.#hurtSince(sinceMs)
-    const failed = hurt.failed + observed.newFailures
-    return { harm, effect, ...this.#describe(observed), sinceMs, ...hurt, failed }
+    if (cause !== undefined && (incident.cause === undefined || cause.finding.code !== 'errors'))
+      incident.cause = { words: cause.pastWords, detail: causeOf(cause.finding) }
+    if (this.#isDown) incident.cause = { words: `HAProxy on ${node} was down`, detail: '' }
+    const unserved = [...incident.unservedPools, ...waitingPools, ...this.traffic.failingPools()]
+    incident.unservedPools = emptyPools.filter(pool => unserved.includes(pool))
+    const effect = this.#effectOf(observed, incident)
+    const { sinceMs, tally } = incident
+    tally.wasFelt ||= !HARMLESS_EFFECTS.some(one => one === effect)
+    const harm =
+      USERS_EFFECTS.some(one => one === effect) || this.traffic.failsOften() ? 'users' : 'reserve'
+    const words = this.#describe(observed, incident)
+    return { harm, effect, ...words, sinceMs, ...tally, failed: tally.failed + newFailures }
   }
 
-  #describe({ node, troubles }: Observed): Pick<BalancerHarm, 'trouble' | 'detail'> {
+  #openIncident(atMs: number): Incident {
+    const last = this.#incidents.at(-1)
+    if (last !== undefined && atMs - (last.untilMs ?? atMs) <= PAUSE_MS_MAX) {
+      last.untilMs = undefined
+      return last
+    }
+    const incident = { sinceMs: atMs, tally: { ...NO_TALLY }, unservedPools: [] }
+    this.#incidents.push(incident)
+    return incident
+  }
+
+  /** Ends the last incident, and sums up those that users have felt. Without any, names the last cause. */
+  #afterIncidents(atMs: number): BalancerHarm {
+    const last = this.#incidents.at(-1)
+    if (last !== undefined) last.untilMs ??= atMs
+    this.#incidents = this.#incidents.filter(({ untilMs = atMs }) => atMs - untilMs < RECENT_MS)
+    const felt = this.#incidents.filter(({ tally }) => tally.wasFelt)
+    const shown = felt.length > 0 ? felt : this.#incidents.filter(({ cause }) => cause).slice(-1)
+    const tallies = shown.map(({ tally }) => tally)
+    return {
+      ...NO_HARM,
+      trouble: shown.findLast(({ cause }) => cause)?.cause?.words ?? '',
+      sinceMs: shown[0]?.sinceMs,
+      untilMs: shown.at(-1)?.untilMs,
+      failed: sumOf(tallies, 'failed'),
+      waitedSeconds: sumOf(tallies, 'waitedSeconds'),
+      downSeconds: sumOf(tallies, 'downSeconds'),
+      wasFelt: felt.length > 0,
+    }
+  }
+
+  #describe(
+    { node, troubles }: Observed,
+    { cause }: Incident,
+  ): Pick<BalancerHarm, 'trouble' | 'detail'> {
     // Failed requests are mostly the effect of another trouble, which can be over already.
-    const [first, second] = troubles.filter(one => one.first.code !== 'requests-fail')
-    const cause = this.#current?.cause
-    if (this.isDown) {
-      const detail = first?.first.code === 'haproxy-down' ? causeOf(first.first) : ''
+    const [first, second] = troubles.filter(({ finding }) => finding.code !== 'requests-fail')
+    if (this.#isDown) {
+      const detail = first?.finding.code === 'haproxy-down' ? causeOf(first.finding) : ''
       return { trouble: `HAProxy on ${node} is down`, detail }
     }
     if (first === undefined && cause !== undefined)
       return { trouble: cause.words, detail: cause.detail }
     const main = first ?? (troubles[0] as Trouble)
-    const isCutOff = main.first.code === 'partition' // then the other troubles may not be real
+    const isCutOff = main.finding.code === 'partition' // then the other troubles may not be real
     const more = second === undefined || isCutOff ? '' : `, and ${inSentence(second.words)}`
-    return { trouble: `${main.words}${more}`, detail: causeOf(main.first) }
+    return { trouble: `${main.words}${more}`, detail: causeOf(main.finding) }
   }
 
-  #endTrouble(atMs: number): BalancerHarm {
-    const ended = this.#current
-    const { sinceMs = 0, untilMs = 0 } = this.#over
-    this.#current = undefined
-    if (ended !== undefined) this.#remember(ended.sinceMs, atMs, ended.cause)
-    // A trouble can also begin and end between two passes.
-    else if (this.lastHurtMs - untilMs >= LATE_MS)
-      this.#remember(this.lastHurtMs, this.lastHurtMs, undefined)
-    else if (atMs - untilMs < 2 * LATE_MS) this.#over = { ...this.#over, ...this.#hurtSince(sinceMs) }
-    return atMs - (this.#over.untilMs ?? 0) < RECENT_MS ? this.#over : NO_HARM
-  }
-
-  /** A trouble that has hurt nobody does not hide an earlier one that has. */
-  #remember(sinceMs: number, untilMs: number, cause: Cause | undefined): void {
-    const hurt = this.#hurtSince(sinceMs)
-    const hidesHurt = isHurt(this.#over) && untilMs - (this.#over.untilMs ?? 0) < RECENT_MS
-    if (!isHurt(hurt) && (cause === undefined || hidesHurt)) return
-    const { words: trouble = '', detail = '' } = cause ?? {}
-    this.#over = { ...NO_HARM, trouble, detail, sinceMs, untilMs, ...hurt }
-  }
-
-  #effectOf({ troubles, emptyPools, waitingPools, hasUnheardBalancer, newFailures }: Observed): Effect {
-    const newest = this.#readings.at(-1)?.pools ?? {}
-    const isUnserved = (pool: string) =>
-      this.#unservedPools.has(pool) || waitingPools.includes(pool) || (newest[pool]?.failed ?? 0) > 0
-    this.#unservedPools = new Set(emptyPools.filter(isUnserved))
-    const has = (code: Warning['code']) =>
-      troubles.some(({ first }) => first.about.warning?.code === code)
+  #effectOf(observed: Observed, { unservedPools }: Incident): Effect {
+    const has = (code: string) =>
+      observed.troubles.some(({ finding }) => finding.about.warning?.code === code)
     const conditions: Readonly<Record<Effect, boolean>> = {
-      down: this.isDown,
-      waiting: waitingPools.length > 0,
-      unserved: this.#unservedPools.size > 0,
+      down: this.#isDown,
+      waiting: observed.waitingPools.length > 0,
+      unserved: unservedPools.length > 0,
       expired: has('certificate-expired'),
       silent: has('no-requests'),
-      failing: has('requests-fail') || newFailures > 0,
+      failing: has('requests-fail') || observed.newFailures > 0,
       queue: has('requests-queue'),
-      idle: emptyPools.length > 0,
       'no-certificate': has('certificate-missing'),
-      unsure: hasUnheardBalancer,
+      idle: observed.emptyPools.length > 0,
+      unsure: observed.hasUnheardBalancer,
       none: true,
     }
     return EFFECTS.find(effect => conditions[effect]) ?? 'none'
   }
-
-  #failsOften(): boolean {
-    const pools = this.#readings.flatMap(reading => Object.values(reading.pools))
-    const failed = sumOf(pools, 'failedCount')
-    return failed > 0 && failed >= FAILED_SHARE * sumOf(pools, 'requestCount')
-  }
-
-  #hurtSince(sinceMs: number): Omit<Hurt, 'atMs'> {
-    const hurts = this.#hurts.filter(({ atMs }) => atMs >= sinceMs - 1_000)
-    return {
-      failed: sumOf(hurts, 'failed'),
-      waitedSeconds: sumOf(hurts, 'waitedSeconds'),
-      downSeconds: sumOf(hurts, 'downSeconds'),
-    }
-  }
-
-  /** Returns the mean rate of a busy minute, if the last `seconds` after it had no request. */
-  #rateBeforeSilence(seconds: number): number | undefined {
-    const before = this.#rates.slice(-BUSY.seconds - seconds, -seconds)
-    const rate = Math.round(before.reduce((sum, one) => sum + one, 0) / BUSY.seconds)
-    const wasBusy = rate >= BUSY.rateMin && before.filter(Boolean).length >= BUSY.activeSecondsMin
-    return wasBusy && !this.#rates.slice(-seconds).some(Boolean) ? rate : undefined
-  }
-}
-
-export function isHurt(harm: Pick<BalancerHarm, 'failed' | 'waitedSeconds' | 'downSeconds'>): boolean {
-  return harm.failed + harm.waitedSeconds + harm.downSeconds > 0
 }
 
 export function rankOf({ harm }: { readonly harm: Harm }): number {
-  return ['none', 'reserve', 'users'].indexOf(harm)
-}
-
-export function inSentence(words: string): string {
-  return words.replace(/^(The|Pools?) /, start => start.toLowerCase())
+  return HARMS.indexOf(harm)
 }

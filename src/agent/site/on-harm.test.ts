@@ -34,13 +34,22 @@ test('a short harm runs no command, and the next agent tells the end of a long o
   const { start, stay, outcomes } = setUp('true')
   const [first, next] = [start(), start()]
   stay(first, 'reserve', 10)
-  stay(first, 'none', 1)
+  stay(first, 'none', 5)
   stay(first, 'reserve', 6)
   stay(first, 'users', 6)
   await outcomes(1)
   await next.load()
   stay(next, 'none', 12)
   expect(await outcomes(2)).toEqual(['harm: users, done', 'harm: none, done'])
+})
+
+test('a harm that comes back after short pauses runs the command', async () => {
+  const { start, stay, outcomes } = setUp('true')
+  const onHarm = start()
+  stay(onHarm, 'users', 8)
+  stay(onHarm, 'none', 2)
+  stay(onHarm, 'users', 8)
+  expect(await outcomes(1)).toEqual(['harm: users, done'])
 })
 
 test('a command that hangs is killed, and runs again', async () => {

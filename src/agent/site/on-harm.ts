@@ -16,6 +16,8 @@ interface OnHarmDeps {
 
 /** A single failed request counts for 10 s. It must not wake anybody, so this is a little more. */
 const HOLD_MS = 10_500
+/** A server that keeps crashing is up for a moment each time. So short a pause does not end a harm. */
+const DIP_MS_MAX = 3_000
 const RUN_MS_MAX = 30_000
 /** A command that fails runs again after a minute, because the network may have been the trouble. */
 const RETRY_MS = 60_000
@@ -27,9 +29,10 @@ export class OnHarm {
   readonly #deps: OnHarmDeps
   /** The harm that the command was told last. */
   #told: Harm = 'none'
-  /** Since when the harm is higher (1) or lower (-1) than `#told`. */
-  #change = { sign: 0, sinceMs: 0, attempts: 0 }
-  #notBeforeMs = 0
+  /** Since when the harm is higher (1) or lower (-1) than `#told`, and when it was so last. */
+  #change = { sign: 0, sinceMs: 0, lastMs: 0 }
+  /** Defined while the last message has not arrived. */
+  #retry: { readonly before: Harm; readonly attempt: number; readonly atMs: number } | undefined
   #script: ReturnType<typeof runScript> | undefined
 
   constructor(deps: OnHarmDeps) {
@@ -39,9 +42,7 @@ export class OnHarm {
   /** Reads what the previous agent has told, so that the end of its trouble is told, too. */
   async load(): Promise<void> {
     const { records } = await this.#deps.journal.read({ kinds: ['command'], subject: ACTOR, limit: 20 })
-    const last = records.findLast(
-      one => one.kind === 'command' && one.actor === ACTOR && one.outcome === 'done',
-    )
+    const last = records.findLast(one => one.kind === 'command' && one.actor === ACTOR)
     const told = last?.kind === 'command' ? last.why?.code : undefined
     if (told === 'reserve' || told === 'users') this.#told = told
   }
@@ -50,44 +51,51 @@ export class OnHarm {
   update(verdict: Verdict): void {
     const nowMs = this.#deps.clock.nowMs()
     const sign = Math.sign(rankOf(verdict) - rankOf({ harm: this.#told }))
-    if (sign !== this.#change.sign) this.#change = { sign, sinceMs: nowMs, attempts: 0 }
-    const isDue = sign !== 0 && nowMs - this.#change.sinceMs >= HOLD_MS && nowMs >= this.#notBeforeMs
+    const isDip = this.#change.sign > 0 && nowMs - this.#change.lastMs <= DIP_MS_MAX
+    if (sign === this.#change.sign) this.#change.lastMs = nowMs
+    else if (isDip) return
+    else this.#change = { sign, sinceMs: nowMs, lastMs: nowMs }
     const command = this.#deps.command()
-    if (isDue && command !== undefined && this.#script === undefined) void this.#run(command, verdict)
+    if (command === undefined || this.#script !== undefined) return
+    if (sign !== 0 && nowMs - this.#change.sinceMs >= HOLD_MS)
+      void this.#run(command, verdict, this.#told, 1)
+    else if (sign === 0 && this.#retry !== undefined && nowMs >= this.#retry.atMs)
+      void this.#run(command, verdict, this.#retry.before, this.#retry.attempt)
   }
 
   stop(): void {
     this.#script?.kill('SIGKILL')
   }
 
-  async #run(command: string, verdict: Verdict): Promise<void> {
+  async #run(command: string, verdict: Verdict, before: Harm, attempt: number): Promise<void> {
     const { clock, log, journal } = this.#deps
-    const startedMs = clock.nowMs()
-    const problem = await this.#runScript(command, verdict)
     const { harm } = verdict
+    this.#told = harm
+    this.#change = { sign: 0, sinceMs: 0, lastMs: 0 }
+    const startedMs = clock.nowMs()
+    const problem = await this.#runScript(command, verdict, before)
     const tookMs = Math.round(clock.nowMs() - startedMs)
     const entry = { actor: ACTOR, command: `harm: ${harm}`, tookMs, why: { code: harm } }
     journal.append({ kind: 'command', ...entry, outcome: problem ?? 'done' })
-    const isLast = problem === undefined || ++this.#change.attempts >= ATTEMPTS_MAX
+    const willRetry = problem !== undefined && attempt < ATTEMPTS_MAX
+    this.#retry = willRetry
+      ? { before, attempt: attempt + 1, atMs: clock.nowMs() + RETRY_MS }
+      : undefined
     if (problem !== undefined)
-      log.error(
-        { problem, willRetry: !isLast },
-        'the command on_harm failed, so nobody may know of the harm',
-      )
-    this.#notBeforeMs = isLast ? 0 : clock.nowMs() + RETRY_MS
-    if (!isLast) return
-    this.#told = harm
-    this.#change = { sign: 0, sinceMs: 0, attempts: 0 }
+      log.error({ problem, willRetry }, 'the command on_harm failed, so nobody may know of the harm')
   }
 
   /** @returns what went wrong */
-  async #runScript(command: string, verdict: Verdict): Promise<string | undefined> {
+  async #runScript(command: string, verdict: Verdict, before: Harm): Promise<string | undefined> {
     const { clock, node } = this.#deps
     const oneLine = (text: string) => text.replaceAll(/\p{C}/gu, ' ')
     const [headline, detail] = [oneLine(headlineOf(verdict)), oneLine(verdict.detail)]
     const env = {
-      ...{ HARM: verdict.harm, HARM_BEFORE: this.#told, HARM_NODE: node },
-      ...{ HARM_HEADLINE: headline, HARM_DETAIL: detail },
+      HARM: verdict.harm,
+      HARM_BEFORE: before,
+      HARM_NODE: node,
+      HARM_HEADLINE: headline,
+      HARM_DETAIL: detail,
     }
     const json = { text: `${node}: ${headline} ${detail}`.trim(), harm: verdict.harm, node }
     const script = runScript({ script: command, env, input: Buffer.from(`${JSON.stringify(json)}\n`) })

@@ -5,6 +5,7 @@ import {
   count,
   decodeJson,
   encodeJson,
+  flag,
   INVALID,
   oneOf,
   optional,
@@ -13,7 +14,8 @@ import {
 } from '../../codec/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import { answerQuery, askBalancers, balancersIn, otherBalancers } from '../endpoints/balancers.ts'
-import { type BalancerHarm, EFFECTS } from './harm.ts'
+import { RECENT_MS } from '../findings/rules.ts'
+import { type BalancerHarm, EFFECTS, HARMS } from './harm.ts'
 import { type NamedHarm, verdictOf } from './verdict.ts'
 
 interface Deps {
@@ -27,7 +29,7 @@ export type HarmMessage = NamedHarm & { readonly rate: number }
 /** On the wire, `sinceMs` and `untilMs` are ages, because the clocks of two hosts may differ. */
 const MESSAGE = row({
   balancer: text(128),
-  harm: oneOf(['none', 'reserve', 'users'] as const),
+  harm: oneOf(HARMS),
   effect: oneOf(EFFECTS),
   trouble: text(160),
   detail: text(240),
@@ -36,6 +38,7 @@ const MESSAGE = row({
   failed: count(),
   waitedSeconds: count(),
   downSeconds: count(),
+  wasFelt: flag,
   rate: count(),
 })
 
@@ -67,14 +70,14 @@ export class OtherBalancers {
     })
   }
 
-  /** @param ageMsMax older messages do not count. A message without harm stays true */
+  /** @param ageMsMax older messages do not count. Default: all that are still valid */
   messages(ageMsMax?: number): HarmMessage[] {
     const { serf, clock } = this.#deps
     const alive = otherBalancers(serf)
     for (const name of this.#heard.keys()) if (!alive.includes(name)) this.#heard.delete(name)
     return [...this.#heard.values()]
       .filter(({ message, atMs }) => {
-        const validMs = message.harm === 'none' ? 10 * 60_000 : VALID_MS
+        const validMs = message.harm === 'none' ? RECENT_MS : VALID_MS
         return clock.nowMs() - atMs < (ageMsMax ?? validMs)
       })
       .map(({ message }) => message)

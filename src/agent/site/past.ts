@@ -1,4 +1,5 @@
 import {
+  headlineOf,
   NotFoundError,
   type SiteMoment,
   type SiteReport,
@@ -16,7 +17,7 @@ const ROWS_MAX = 40_000
 /** The figures of servers are kept only for every tenth second. */
 const TRAFFIC_PAUSE_MS = 10_000
 /** A record for each failed request would push all others out of the journal. */
-const NUMBERS_PAUSE_MS = 60_000
+const RECORD_PAUSE_MS = 60_000
 
 /** Remembers what the dashboard has shown: all of it in memory, and the headlines also in the journal. */
 export class Past {
@@ -50,24 +51,33 @@ export class Past {
     this.#traffic.add(sample.atMs, sample, 1 + Object.keys(sample.servers ?? {}).length)
   }
 
-  /** Writes a new headline to the journal. @param isNotable false for the steps of a normal start */
-  record(verdict: Verdict, atMs: number, isNotable: boolean): void {
-    const { harm, trouble, users, detail, sinceMs } = verdict
+  /** Writes a new headline to the journal. If only its numbers have changed, does so once a minute. */
+  record(verdict: Verdict, atMs: number): void {
     const last = this.#recorded?.verdict
-    const isSame = harm === last?.harm && trouble === last.trouble
-    const isTooSoon = atMs - (this.#recorded?.atMs ?? 0) < NUMBERS_PAUSE_MS
-    if (!isNotable || (isSame && (users === last.users || isTooSoon))) return
-    this.#recorded = { verdict, atMs }
-    this.#journal.append({ kind: 'harm', harm, trouble, users, detail, sinceMs })
+    const hasNewWords =
+      verdict.harm !== last?.harm || (verdict.harm !== 'none' && verdict.trouble !== last.trouble)
+    if (hasNewWords) this.#write(verdict, atMs)
+    else this.recordSeldom(verdict, atMs)
+  }
+
+  /** Writes a new headline to the journal, unless the last record is younger than a minute. */
+  recordSeldom(verdict: Verdict, atMs: number): void {
+    const last = this.#recorded
+    const isDue =
+      last === undefined ||
+      (atMs - last.atMs >= RECORD_PAUSE_MS && headlineOf(verdict) !== headlineOf(last.verdict))
+    if (isDue) this.#write(verdict, atMs)
   }
 
   /** Returns the headline of a time. Of the time before this agent's start, it knows only the notable ones. */
   async verdictAt(atMs: number): Promise<Verdict | undefined> {
     const known = this.#verdicts.at(atMs)
     if (known !== undefined) return known
-    const [record] = (await this.#journal.read({ kinds: ['harm'], untilMs: atMs, limit: 1 })).records
-    if (record?.kind !== 'harm') return undefined
-    const { harm, trouble, users, detail, sinceMs } = record
+    const [record] = (await this.#journal.read({ kinds: ['harm', 'agent'], untilMs: atMs, limit: 1 }))
+      .records
+    if (record?.kind !== 'harm') return undefined // for example, the agent had stopped
+    const { harm, trouble, users, sinceMs } = record
+    const detail = `${record.detail} This is the journal's last headline before that time.`.trim()
     return { harm, trouble, users, detail, sinceMs }
   }
 
@@ -77,6 +87,12 @@ export class Past {
     if (verdict === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
     const report = this.#reports.at(atMs) ?? (await this.#reportInJournal(atMs, now))
     return { atMs, site: { ...report, verdict }, traffic: this.#traffic.at(atMs) }
+  }
+
+  #write(verdict: Verdict, atMs: number): void {
+    const { harm, trouble, users, detail, sinceMs } = verdict
+    this.#recorded = { verdict, atMs }
+    this.#journal.append({ kind: 'harm', harm, trouble, users, detail, sinceMs })
   }
 
   async #reportInJournal(atMs: number, now: SiteReport): Promise<SiteReport> {

@@ -162,17 +162,20 @@ export function routesFor(
 }
 
 /** Lists the drains of operators, and the services that stop or start on purpose. */
-export function jobsFor({ drains, services }: Facts): SiteJob[] {
-  const isChanging = services.filter(
-    ({ state, failure, isFrozen }) =>
-      (state === 'stopping' || state === 'starting') && failure === undefined && !isFrozen,
-  )
-  const restarts = isChanging.map(({ name, node, state }) =>
-    state === 'stopping'
-      ? { title: `Stopping ${name} on ${node}`, note: 'it finishes its open requests first' }
-      : { title: `Starting ${name} on ${node}`, note: 'it gets requests when it is ready' },
-  )
-  return [...drains.map(drainJob), ...restarts]
+export function jobsFor({ drains, servers, services }: Facts): SiteJob[] {
+  const stops = servers
+    .filter(({ why }) => why === 'draining')
+    .map(({ name, traffic }) => ({
+      title: `Stopping ${name}`,
+      note: `${formatCount(traffic?.sessions ?? 0, 'request')} left`,
+    }))
+  const starts = services
+    .filter(({ state, failure }) => state === 'starting' && failure === undefined)
+    .map(({ name, node }) => ({
+      title: `Starting ${name} on ${node}`,
+      note: 'it gets requests when it is ready',
+    }))
+  return [...drains.map(drainJob), ...stops, ...starts]
 }
 
 function drainJob({ server, pool, by, reason, sessions, heldBack }: DrainFacts): SiteJob {

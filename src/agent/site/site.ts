@@ -8,11 +8,19 @@ import type {
   TrafficSample,
   Verdict,
 } from '../../api/index.ts'
-import { Listeners, messageOf, MusterError, type Scope, sleep } from '../../base/index.ts'
+import {
+  JobQueue,
+  Listeners,
+  messageOf,
+  MusterError,
+  type Scope,
+  sleep,
+  sumOf,
+} from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { Balancing } from '../balancing/balancing.ts'
-import { type Reading, sumOf } from '../balancing/traffic-meter.ts'
+import type { Reading } from '../balancing/traffic-meter.ts'
 import type { AgentConfig } from '../config/index.ts'
 import type { Finding } from '../findings/cases.ts'
 import type { Facts } from '../findings/facts.ts'
@@ -22,7 +30,7 @@ import type { Warning } from '../sentences/codes.ts'
 import { collectFacts } from '../why/collect.ts'
 import type { Sources } from '../why/sources.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
-import { type BalancerHarm, HarmTracker, isHurt, NO_HARM, rankOf } from './harm.ts'
+import { type BalancerHarm, HarmTracker, NO_HARM, rankOf } from './harm.ts'
 import { OnHarm } from './on-harm.ts'
 import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
 import { Past } from './past.ts'
@@ -53,6 +61,8 @@ const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 const WATCHED_MS = 3_000
 /** After this time, even a trouble without a known cause goes into the journal. */
 const NOTABLE_MS = 10_000
+/** The rate of another balancer counts for this long. */
+const RATE_VALID_MS = 5_000
 const PROBLEMS_MAX = 20
 
 /** Keeps the report of the whole site up to date: observe the facts, judge the harm, tell everybody. */
@@ -70,9 +80,10 @@ export class Site implements SiteBackend {
   #sample: TrafficSample | undefined
   #watchers = 0
   #askedAtMs = Number.NEGATIVE_INFINITY
-  #failedReadings = 0
   /** Members with a server that fails its checks. */
   #downMembers = new Set<string>()
+  /** Passes never overlap, so that an older one cannot overwrite a newer one. */
+  readonly #jobs = new JobQueue()
   #passes: Promise<void> | undefined
   #isPassRequested = false
   /** Defined from the start of the agent's end. */
@@ -106,7 +117,7 @@ export class Site implements SiteBackend {
     scope.defer(sources.serf.onChange(wake))
     scope.defer(
       supervisor.onChange(({ owner, state }) => {
-        if (owner === 'balancer' && state === 'backoff') this.#tracker.isDown = true
+        if (owner === 'balancer' && state === 'backoff') this.#tracker.haproxyEnded()
       }),
     )
     scope.defer(this.#others.answer(() => this.#ownMessage()))
@@ -135,7 +146,7 @@ export class Site implements SiteBackend {
 
   /** Looks again, so that the answer is as new as the findings of `muster status`. */
   async verdict(): Promise<Verdict> {
-    await this.#pass()
+    await this.#jobs.run(() => this.#pass())
     return this.#now().site.verdict
   }
 
@@ -162,7 +173,7 @@ export class Site implements SiteBackend {
     const ofOthers = worse.map(
       ({ balancer, trouble }) => ({ code: 'other-balancer', balancer, trouble }) as const,
     )
-    return [...this.#tracker.warnings(), ...ofOthers]
+    return [...this.#tracker.traffic.warnings(), ...ofOthers]
   }
 
   wake(): void {
@@ -171,52 +182,55 @@ export class Site implements SiteBackend {
   }
 
   async #runPasses(): Promise<void> {
-    const { clock, log } = this.#deps.sources
+    const { clock } = this.#deps.sources
     do {
       await sleep(clock, PASS_PAUSE_MS * this.#secondsForAllServers())
       this.#isPassRequested = false
       if (this.#bye !== undefined) break
-      await this.#pass().catch((failure: unknown) =>
-        log.error({ reason: messageOf(failure) }, 'cannot judge the harm; requests are not affected'),
-      )
+      await this.#jobs.run(() => this.#pass()).catch(failure => this.#logFailure(failure))
       this.#askOthers()
     } while (this.#isPassRequested)
     this.#passes = undefined
   }
 
   async #everySecond(signal: AbortSignal): Promise<void> {
-    const { clock } = this.#deps.sources
-    const { traffic } = this.#deps.balancing
-    for (let second = 1; !signal.aborted; second++) {
-      await sleep(clock, 1_000, signal).catch(() => undefined)
+    for (let second = 1; ; second++) {
+      await sleep(this.#deps.sources.clock, 1_000, signal).catch(() => undefined)
       if (signal.aborted || this.#bye !== undefined) return
-      const reading = await traffic.read().catch(ignoreHaproxyError)
-      const hasServers = second % this.#secondsForAllServers() === 0
-      if (hasServers && reading !== undefined) await traffic.readServers().catch(ignoreHaproxyError)
-      const before = this.#trafficKey()
-      this.#addSecond(reading, hasServers)
-      const isQuiet = this.#own.harm === 'none' && this.#now().site.jobs.length === 0
-      const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : hasServers
-      if (isPassDue || this.#trafficKey() !== before) this.wake()
-      this.#askOthers()
-      void this.#others.tell(this.#ownMessage(), this.#isWatched() || this.#tracker.isGettingSilent)
-      this.#onHarm.update(this.#now().site.verdict)
+      await this.#tick(second).catch(failure => this.#logFailure(failure))
     }
   }
 
-  /** Changes if the traffic of the last second matters for the headline. */
-  #trafficKey(): string {
-    return JSON.stringify([this.#tracker.warnings(), this.#tracker.isDown, this.#tracker.lastHurtMs])
+  async #tick(second: number): Promise<void> {
+    const { sources, balancing } = this.#deps
+    const reading = await balancing.traffic.read().catch(ignoreHaproxyError)
+    const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
+    const matters = this.#tracker.addSecond(Math.round(sources.clock.wallMs()), reading, otherRate)
+    const hasServers = second % this.#secondsForAllServers() === 0
+    const isQuiet = this.#own.harm === 'none' && this.#now().site.jobs.length === 0
+    if (matters || (isQuiet ? second % QUIET_PASS_SECONDS === 0 : hasServers)) this.wake()
+    if (hasServers && reading !== undefined)
+      await balancing.traffic.readServers().catch(ignoreHaproxyError)
+    this.#sendTraffic(reading, hasServers)
+    this.#askOthers()
+    void this.#others.tell(
+      this.#ownMessage(),
+      this.#isWatched() || this.#tracker.traffic.isGettingSilent,
+    )
+    if (this.#bye === undefined) this.#onHarm.update(this.#now().site.verdict)
   }
 
-  #addSecond(reading: Reading | undefined, hasServers: boolean): void {
+  #logFailure(failure: unknown): void {
+    this.#deps.sources.log.error(
+      { reason: messageOf(failure) },
+      'cannot judge the harm; requests are not affected',
+    )
+  }
+
+  #sendTraffic(reading: Reading | undefined, hasServers: boolean): void {
     const { sources, balancing } = this.#deps
     const atMs = Math.round(sources.clock.wallMs())
-    const others = this.#others.messages(5_000)
-    this.#failedReadings = reading === undefined ? this.#failedReadings + 1 : 0
-    if (this.#failedReadings >= 3) this.#tracker.isDown = true // for example, it is frozen
-    this.#tracker.addSecond(atMs, reading, sumOf(others, 'rate'))
-    if (reading !== undefined) this.#tracker.isDown = false
+    const others = this.#others.messages(RATE_VALID_MS)
     const site = reading?.site ?? { requests: 0, failed: 0, waiting: 0 }
     const pools = Object.fromEntries(
       Object.entries(reading?.pools ?? {}).map(([pool, { requests, failed, waiting, answerMs }]) => [
@@ -261,7 +275,10 @@ export class Site implements SiteBackend {
     if (this.#bye !== undefined) return
     const atMs = Math.round(sources.clock.wallMs())
     this.#own = this.#tracker.judge({
-      ...{ atMs, node: facts.node, troubles, newFailures: newFailures ?? 0 },
+      atMs,
+      node: facts.node,
+      troubles,
+      newFailures: newFailures ?? 0,
       emptyPools: facts.pools.filter(({ ready }) => ready === 0).map(({ name }) => name),
       waitingPools: [...balancing.balancer.countWaiting()]
         .filter(([, { now }]) => now > 0)
@@ -274,12 +291,9 @@ export class Site implements SiteBackend {
     this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))
     const site = this.#reportOf(facts, findings, troubles)
     const isLasting = atMs - (this.#own.sinceMs ?? 0) >= NOTABLE_MS
-    const isNotable =
-      isLasting ||
-      isHurt(this.#own) ||
-      site.verdict.harm !== 'reserve' ||
-      troubles.some(one => !one.isVague)
-    this.past.record(site.verdict, atMs, isNotable)
+    if (site.verdict.harm !== 'reserve' || troubles.some(one => !one.isVague))
+      this.past.record(site.verdict, atMs)
+    else if (isLasting || this.#own.wasFelt) this.past.recordSeldom(site.verdict, atMs)
     const json = JSON.stringify(site)
     if (json === this.#momentJson) return
     this.#momentJson = json
@@ -294,15 +308,16 @@ export class Site implements SiteBackend {
     const pools = report.poolsFor(facts, balancing.status(), canAskOthers)
     const all = [this.#ownMessage(), ...this.#others.messages()]
     const verdict = verdictOf(all)
-    const server = trouble && report.serverOf(trouble.first)
-    const isEmpty = trouble?.first.code === 'pool-empty'
-    const more =
-      verdict.harm === 'none'
-        ? report.calmSummary(pools)
-        : report.whoCarries(pools, isEmpty ? undefined : server)
+    // The headline can also be about HAProxy, another balancer, or a trouble that is over.
+    const finding = trouble && verdict.trouble.startsWith(trouble.words) ? trouble.finding : undefined
+    const server = finding && report.serverOf(finding)
+    const carried = finding?.code === 'pool-empty' ? '' : report.whoCarries(pools, server)
+    const more = verdict.harm === 'none' ? report.calmSummary(pools) : carried
     const problems = findings.filter(({ severity }) => severity === 'wrong').slice(0, PROBLEMS_MAX)
     return {
-      ...{ name: config().dashboard.name, colour: config().dashboard.colour, node },
+      name: config().dashboard.name,
+      colour: config().dashboard.colour,
+      node,
       hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
       verdict: { ...verdict, detail: `${verdict.detail} ${more}`.trim(), server },
       problems: problems.map(finding => ({

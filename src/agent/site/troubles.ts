@@ -22,6 +22,9 @@ const VERBS = {
 /** `of` stands before the name, such as `Pool`. */
 type Phrase = readonly [verb: keyof typeof VERBS, rest: string, of?: string]
 
+/** Most applications are ready within this time. */
+const START_MS = 10_000
+
 const NOT_READY: Phrase = ['is', 'not ready']
 const SILENT: Phrase = ['does', 'not answer']
 const FAILS_CHECKS: Phrase = ['fails', 'the health check']
@@ -98,7 +101,8 @@ export interface Trouble {
   readonly words: string
   readonly pastWords: string
   readonly isVague: boolean
-  readonly first: Finding
+  /** The first of the findings. */
+  readonly finding: Finding
 }
 
 /** @returns the trouble for the headline first */
@@ -113,10 +117,10 @@ export function troublesOf(findings: readonly Finding[]): Trouble[] {
     group.names.add(isAboutNode(finding) ? finding.about.facts.node : finding.about.name)
   }
   return [...groups.values()].map(({ first, names }) => ({
-    words: wordsOf(phraseOf(first), [...names].sort(byName), 0),
-    pastWords: wordsOf(phraseOf(first), [...names].sort(byName), 2),
+    words: wordsOf(phraseOf(first), [...names].sort(byName), 'present'),
+    pastWords: wordsOf(phraseOf(first), [...names].sort(byName), 'past'),
     isVague: VAGUE.includes(first.code),
-    first,
+    finding: first,
   }))
 }
 
@@ -139,6 +143,11 @@ export function causeOf(finding: Finding): string {
     : `The last error of ${about.name}: ${quote}.`
 }
 
+/** Makes the words of a trouble fit into the middle of a sentence. A name keeps its case. */
+export function inSentence(words: string): string {
+  return words.replace(/^(The|Pools?) /, start => start.toLowerCase())
+}
+
 function phraseOf({ code, about: { service, warning, facts } }: Finding): Phrase {
   if (code === 'partition')
     return facts.cluster.alive <= 1 ? ['hears', 'no other host'] : ['is', 'cut off from other hosts']
@@ -149,6 +158,7 @@ function phraseOf({ code, about: { service, warning, facts } }: Finding): Phrase
     if (service?.failureCode === 'ready-timeout') return ['does', 'not get ready']
     if (code === 'crashed' && (service?.restarts ?? 0) >= 2) return ['keeps', 'crashing']
   }
+  if (code === 'not-ready' && (service?.stateAgeMs ?? 0) < START_MS) return ['is', 'starting']
   return PHRASES[code] ?? ['has', 'a problem']
 }
 
@@ -157,11 +167,14 @@ function isAboutNode({ code }: Finding): boolean {
   return code === 'partition' || code === 'haproxy-down'
 }
 
-/** @param tense 0: present, 2: past */
-function wordsOf([verb, rest, of]: Phrase, names: readonly string[], tense: 0 | 2): string {
+function wordsOf(
+  [verb, rest, of]: Phrase,
+  names: readonly string[],
+  tense: 'present' | 'past',
+): string {
   const isPlural = names.length > 1 && (of === undefined || of === 'Pool')
   const forms: readonly string[] = VERBS[verb]
-  const form = forms[tense + Number(isPlural)] ?? verb
+  const form = forms[(tense === 'past' ? 2 : 0) + Number(isPlural)] ?? verb
   const prefix = of === 'Pool' && isPlural ? 'Pools' : of
   const subject = names.length > 3 ? `${names[0]} and ${names.length - 1} more` : joinNames(names)
   return [prefix, subject, form, rest].filter(Boolean).join(' ')

@@ -1,8 +1,8 @@
 /** Makes the headline of the site from what each balancer says of its users. */
 import type { Verdict } from '../../api/index.ts'
-import { formatAge, formatCount } from '../../base/index.ts'
-import { sumOf } from '../balancing/traffic-meter.ts'
-import { type BalancerHarm, type Effect, EFFECTS, inSentence, isHurt, rankOf } from './harm.ts'
+import { formatAge, formatCount, sumOf } from '../../base/index.ts'
+import { type BalancerHarm, type Effect, EFFECTS, rankOf } from './harm.ts'
+import { inSentence } from './troubles.ts'
 
 export type NamedHarm = BalancerHarm & { readonly balancer: string }
 
@@ -27,49 +27,57 @@ export function verdictOf(all: readonly NamedHarm[]): Verdict {
   const worst = all.toSorted(worstFirst)[0] as NamedHarm
   const { harm, trouble, sinceMs } = worst
   const affected = all.filter(({ untilMs }) => untilMs === undefined || untilMs >= (sinceMs ?? 0))
-  const hurt = hurtText(affected)
-  const source = worst === all[0] || worst.detail === '' ? '' : `Seen by ${worst.balancer}:`
-  const detail = `${source} ${worst.detail}`.trim()
+  const hasOthers = all.length > 1
   if (harm !== 'none') {
-    const users = usersText(worst, affected, all.length > 1)
-    return { harm, trouble: `${trouble}.`, users, detail, sinceMs }
+    const detail = worst === all[0] ? worst.detail : `Seen by ${worst.balancer}. ${worst.detail}`.trim()
+    return {
+      harm,
+      trouble: `${trouble}.`,
+      users: usersText(worst, affected, hasOthers),
+      detail,
+      sinceMs,
+    }
   }
-  const past = trouble === '' ? '' : `${trouble}.`
-  if (hurt !== '') return { harm, trouble: `${hurt}.`, users: 'It is over.', detail: past, sinceMs }
-  const calm = past && `Earlier, ${inSentence(past)} Users were not affected.`
-  return { harm, trouble: 'All is well.', users: '', detail: calm, sinceMs }
+  const past = trouble && `Earlier, ${inSentence(trouble)}.`
+  if (!worst.wasFelt)
+    return {
+      harm,
+      trouble: 'All is well.',
+      users: '',
+      detail: past && `${past} Users were not affected.`,
+      sinceMs,
+    }
+  const felt = tallyText(affected, hasOthers) || 'Users may have been affected'
+  return { harm, trouble: `${felt}.`, users: 'It is over.', detail: past, sinceMs }
 }
 
 function worstFirst(a: BalancerHarm, b: BalancerHarm): number {
   const effectRank = ({ effect }: BalancerHarm) => EFFECTS.indexOf(effect)
-  return rankOf(b) - rankOf(a) || effectRank(a) - effectRank(b) || Number(isHurt(b)) - Number(isHurt(a))
+  return rankOf(b) - rankOf(a) || effectRank(a) - effectRank(b) || Number(b.wasFelt) - Number(a.wasFelt)
 }
 
-function usersText(worst: NamedHarm, affected: readonly BalancerHarm[], hasOthers: boolean): string {
+function usersText(worst: NamedHarm, affected: readonly NamedHarm[], hasOthers: boolean): string {
   const { effect, balancer } = worst
   if (effect === 'down') return `No request gets through${hasOthers ? ` ${balancer}` : ''}.`
   const failed = sumOf(affected, 'failed')
   const now = EFFECT_SENTENCES[effect]
   if (now !== undefined) return failed === 0 ? now : `${now} ${formatCount(failed, 'request')} failed.`
-  const hurt = hurtText(affected)
-  if (hurt !== '') return effect === 'failing' ? `${hurt}.` : `${hurt}, but that is over.`
+  const tally = tallyText(affected, hasOthers)
+  if (tally !== '') return effect === 'failing' ? `${tally}.` : `${tally}, but that is over.`
   return effect === 'unsure' ? `Users of ${balancer} are not affected.` : NOT_AFFECTED
 }
 
-/** Returns for example `Users waited for 4 s`. Empty if nobody was hurt. */
-function hurtText(harms: readonly BalancerHarm[]): string {
-  const longest = (field: 'waitedSeconds' | 'downSeconds') =>
-    Math.max(0, ...harms.map(one => one[field]))
-  const [failed, waited, down] = [
-    sumOf(harms, 'failed'),
-    longest('waitedSeconds'),
-    longest('downSeconds'),
-  ]
-  const pause =
-    down > 0
-      ? `No request got through for ${formatAge(down * 1_000)}`
-      : waited > 0 && `Users waited for ${formatAge(waited * 1_000)}`
-  return [pause, failed > 0 && `${formatCount(failed, 'request')} failed`]
-    .filter(Boolean)
-    .join(', and ')
+/** Returns for example `Users waited for 4 s`. Empty if nothing was counted. */
+function tallyText(harms: readonly NamedHarm[], hasOthers: boolean): string {
+  const failed = sumOf(harms, 'failed')
+  const waitedMs = 1_000 * Math.max(0, ...harms.map(one => one.waitedSeconds))
+  const down = harms.find(({ downSeconds }) => downSeconds > 0)
+  const parts: string[] = []
+  if (down !== undefined)
+    parts.push(
+      `No request got through${hasOthers ? ` ${down.balancer}` : ''} for ${formatAge(down.downSeconds * 1_000)}`,
+    )
+  else if (waitedMs > 0) parts.push(`Users waited for ${formatAge(waitedMs)}`)
+  if (failed > 0) parts.push(`${formatCount(failed, 'request')} failed`)
+  return parts.join(', and ')
 }

@@ -17,7 +17,7 @@ import type {
 } from '../findings/facts.ts'
 import { toBalancerProblem } from '../sentences/codes.ts'
 import { localFacts } from './local-facts.ts'
-import { canBeAsked } from './other-agents.ts'
+import { ASK_ALL_MAX, canBeAsked } from './other-agents.ts'
 import { askAgents, EVERYTHING } from './query.ts'
 import type { Sources } from './sources.ts'
 import { matchesMember, nameInJournal } from './subject.ts'
@@ -26,8 +26,6 @@ const PROBE_MS = 1_500
 /** Time limit for reading drains, journal or files. The API's client waits 10 s in total. */
 const READ_TIMEOUT_MS = 4_000
 const RECORDS_MAX = 60
-/** If more members than this are found, only those without a `ready` server are asked. */
-const ASK_ALL_MAX = 4
 /** Members that fail within this time of each other probably have one cause. */
 const TOGETHER_MS = 30_000
 /** Members that failed longer ago do not count as failed together. */

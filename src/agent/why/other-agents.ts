@@ -10,17 +10,21 @@ interface OtherAgentsDeps {
   readonly log: Log
 }
 
+/** In a cluster with more members, those that seem well are not asked. */
+export const ASK_ALL_MAX = 4
+const WELL_AGE_MS_MAX = 30_000
+
 interface Answer {
   /** The state of the member at the time of the question, from `stateOf`. */
   readonly state: string
   readonly atMs: number
-  /** Empty if the agent did not answer. */
+  /** If the agent did not answer, those of its last answer. */
   readonly services: AgentFacts['services']
 }
 
 /**
  * The last answers of other agents about their services. A question can take 2 s, which is too
- * long for a headline. An agent whose services are well is asked again only after a change.
+ * long for a headline.
  */
 export class OtherAgents {
   readonly #deps: OtherAgentsDeps
@@ -60,10 +64,15 @@ export class OtherAgents {
   async askChanged(down: ReadonlySet<string>, ageMsMax: number): Promise<boolean> {
     const nowMs = this.#deps.clock.nowMs()
     const stateOf = ({ name, tags }: SerfMember) => JSON.stringify([tags, down.has(name)])
+    const isSmall = this.#deps.serf.members().length <= ASK_ALL_MAX
     const due = this.#members().filter(member => {
       const answer = this.#answers.get(member.name)
       if (answer?.state !== stateOf(member)) return true
-      return nowMs - answer.atMs >= ageMsMax && (down.has(member.name) || this.hadTrouble(member.name))
+      const ageMs = nowMs - answer.atMs
+      const isUnwell =
+        down.has(member.name) || this.hadTrouble(member.name) || unreadyPool({ member }) !== undefined
+      // A service without a pool can crash without any change of tags.
+      return isUnwell ? ageMs >= ageMsMax : isSmall && ageMs >= WELL_AGE_MS_MAX
     })
     await this.#ask(due, stateOf)
     return due.length > 0
@@ -83,7 +92,8 @@ export class OtherAgents {
     const { answers } = await askAgents(this.#deps, names, EVERYTHING)
     for (const member of asked) {
       const isNewest = this.#answers.get(member.name)?.atMs === atMs
-      if (isNewest) store(member, answers.get(member.name)?.services ?? [])
+      const answer = answers.get(member.name)
+      if (isNewest && answer !== undefined) store(member, answer.services)
     }
   }
 

@@ -1,0 +1,80 @@
+import { sumOf } from '../../base/index.ts'
+import { RECENT_READINGS, type Reading } from '../balancing/traffic-meter.ts'
+import type { Warning } from '../sentences/codes.ts'
+
+/** From this share of failed requests in the last 10 s, the harm is `users`. */
+const FAILED_SHARE = 0.05
+/** Requests queue in every short peak. A queue counts if it lasts for this many readings. */
+const QUEUE_READINGS = 3
+/** A site is busy with this many requests a second, for a minute, with hardly a pause. */
+const BUSY = { rateMin: 10, seconds: 60, activeSecondsMin: 55 }
+const SILENT_SECONDS = 5
+/** After an hour, a silence is the site's normal state. A load test may have ended. */
+const SILENCE_MS_MAX = 3_600_000
+
+/** Finds troubles that only the traffic shows: failed requests, a queue, and a sudden silence. */
+export class TrafficWatch {
+  /** The newest is last. */
+  #readings: readonly Reading[] = []
+  /** Requests a second, in the last minute and the seconds of a silence. */
+  #rates: readonly number[] = []
+  /** The rate before the silence began, and the time. */
+  #silence: { readonly rate: number; readonly atMs: number } | undefined
+
+  /** True if a busy site has had no request for two seconds. Another balancer may have them. */
+  get isGettingSilent(): boolean {
+    return this.#rateBeforeSilence(2) !== undefined
+  }
+
+  /**
+   * @param otherRate requests a second on other balancers
+   * @returns true if the warnings have changed
+   */
+  add(reading: Reading, otherRate: number): boolean {
+    const before = JSON.stringify(this.warnings())
+    const { atMs, site } = reading
+    this.#readings = [...this.#readings, reading].slice(-RECENT_READINGS)
+    this.#rates = [...this.#rates, site.requests].slice(-BUSY.seconds - SILENT_SECONDS)
+    const rate = this.#rateBeforeSilence(SILENT_SECONDS)
+    if (rate !== undefined) this.#silence ??= { rate, atMs }
+    // A single request of a scanner does not end a silence.
+    const activeSeconds = this.#rates.slice(-SILENT_SECONDS).filter(Boolean).length
+    const isBack = otherRate > 0 || activeSeconds > SILENT_SECONDS / 2
+    if (isBack || atMs - (this.#silence?.atMs ?? atMs) >= SILENCE_MS_MAX) this.#silence = undefined
+    return JSON.stringify(this.warnings()) !== before
+  }
+
+  /** These warnings become findings. */
+  warnings(): Warning[] {
+    const warnings: Warning[] = []
+    for (const [pool, { queued }] of Object.entries(this.#readings.at(-1)?.pools ?? {})) {
+      const readings = this.#readings.flatMap(({ pools }) => pools[pool] ?? [])
+      const failed = sumOf(readings, 'failedCount')
+      const queues = readings.slice(-QUEUE_READINGS).filter(one => one.queued > 0)
+      if (queues.length === QUEUE_READINGS) warnings.push({ code: 'requests-queue', pool, queued })
+      if (failed > 0) warnings.push({ code: 'requests-fail', pool, failed })
+    }
+    if (this.#silence !== undefined) warnings.push({ code: 'no-requests', rate: this.#silence.rate })
+    return warnings
+  }
+
+  /** Lists the pools in which a request has failed in the last second. */
+  failingPools(): string[] {
+    const pools = Object.entries(this.#readings.at(-1)?.pools ?? {})
+    return pools.filter(([, { failedCount }]) => failedCount > 0).map(([pool]) => pool)
+  }
+
+  failsOften(): boolean {
+    const pools = this.#readings.flatMap(reading => Object.values(reading.pools))
+    const failed = sumOf(pools, 'failedCount')
+    return failed > 0 && failed >= FAILED_SHARE * sumOf(pools, 'requestCount')
+  }
+
+  /** Returns the mean rate of a busy minute, if the last `seconds` after it had no request. */
+  #rateBeforeSilence(seconds: number): number | undefined {
+    const before = this.#rates.slice(-BUSY.seconds - seconds, -seconds)
+    const rate = Math.round(before.reduce((sum, one) => sum + one, 0) / BUSY.seconds)
+    const wasBusy = rate >= BUSY.rateMin && before.filter(Boolean).length >= BUSY.activeSecondsMin
+    return wasBusy && !this.#rates.slice(-seconds).some(Boolean) ? rate : undefined
+  }
+}

@@ -1,0 +1,7 @@
+/** Adds up one field of all items. */
+export function sumOf<K extends string>(
+  items: readonly Readonly<Record<K, number>>[],
+  field: K,
+): number {
+  return items.reduce((sum, one) => sum + one[field], 0)
+}
