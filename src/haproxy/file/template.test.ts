@@ -208,3 +208,16 @@ test('a byte order mark before a template is removed, because HAProxy refuses it
   const render = await compileTemplate('\uFEFFlisten x\n', 'my.hbs', config)
   expect(render(templateData(config, [], new Map(), 1000))).toBe('listen x\n')
 })
+
+test('a template that is loaded again gives the same file, and is checked against the new configuration', async () => {
+  const source = '{{#if data.color}}\n  {{data.color}}{{"literal"}}\n{{/if}}\n'
+  const [colored, other] = [
+    { ...config, data: { color: 'red' } },
+    { ...config, data: { size: 1 } },
+  ]
+  for (let time = 0; time < 2; time++) {
+    const render = await compileTemplate(source, 'own.hbs', colored)
+    expect(render(templateData(colored, [], new Map(), 1000))).toBe('  red\n')
+  }
+  await expect(compileTemplate(source, 'own.hbs', other)).rejects.toThrow('the data has no data.color')
+})

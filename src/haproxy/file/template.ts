@@ -26,12 +26,8 @@ export async function compileTemplate(
   path: string,
   config: BalancerConfig,
 ): Promise<Render> {
-  const handlebars = (await import('handlebars')).default.create()
-  const text = source.replace(/^\uFEFF/, '')
-  refuseGoTemplate(text, path)
-  const tree = callHandlebars(path, () => handlebars.parse(text) as unknown as Node)
+  const { tree, template } = await parseTemplate(source.replace(/^\uFEFF/, ''), path)
   checkBlock(tree, [namesIn(exampleData(config))], path)
-  const template = handlebars.compile<TemplateData>(text, { noEscape: true, knownHelpersOnly: true })
   const render = (data: TemplateData) => {
     const rendered = callHandlebars(path, () => template(data))
     // HAProxy refuses a last line without a line end.
@@ -40,6 +36,30 @@ export async function compileTemplate(
   const usesSlots = hasBlockOver(tree, ['slots']) && !hasBlockOver(tree, ['servers', 'addresses'])
   const hasNoPlaceForMembers = !hasBlockOver(tree, ['slots', 'servers', 'addresses', 'members'])
   return Object.assign(render, { usesSlots, hasNoPlaceForMembers })
+}
+
+interface ParsedTemplate {
+  readonly text: string
+  readonly tree: Node
+  readonly template: (data: TemplateData) => string
+}
+
+/**
+ * The template that was parsed last. Each `muster why`, `plan` and `apply` loads the template again, and Handlebars needs
+ * 30 to 60 ms for a built-in one.
+ */
+let lastParsed: ParsedTemplate | undefined
+
+async function parseTemplate(text: string, path: string): Promise<ParsedTemplate> {
+  if (lastParsed?.text === text) return lastParsed
+  const handlebars = (await import('handlebars')).default.create()
+  refuseGoTemplate(text, path)
+  // Not `parse`, which removes white space: `compile` does that. It changes the tree, so it gets a copy.
+  const tree = callHandlebars(path, () => handlebars.parseWithoutProcessing(text))
+  const options = { noEscape: true, knownHelpersOnly: true }
+  const template = handlebars.compile<TemplateData>(structuredClone(tree), options)
+  lastParsed = { text, tree: tree as unknown as Node, template }
+  return lastParsed
 }
 
 /** Text that only templates of consul-template have, such as `{{range service "web"}}`. */
