@@ -36,6 +36,7 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
     eventually(
       () => members(agent),
       rows => rows.some(row => row.name === 'flaps' && row.status === status),
+      100, // the hold ends after some seconds
     )
   await Promise.all([until(real, 'alive'), until(ours, 'alive')])
   const heardBy = (name: string, event: string) =>

@@ -28,6 +28,7 @@ async function watchPool(balancer: TierAgent, failed?: number): Promise<string[]
       return (await balancer.status()).members.failed
     },
     found => (failed === undefined || found === failed) && performance.now() > untilMs,
+    100,
   )
   return [...pools]
 }

@@ -141,6 +141,7 @@ test('the pool keeps its servers when all members fail at once while the servers
       return await balancer.status()
     },
     ({ members }) => members.failed === 3,
+    100,
   )
   for (const name of names) await load.untilServed(name)
   seen.add((await readyIn(balancer)).join())

@@ -23,10 +23,14 @@ test('a host has one cable for port 7946 and one for all other traffic, and each
   const both = async () => [await reaches(hosts, 3000), await reaches(hosts, 7946)]
   /** An answer may come late. A cable that is cut must never give one. */
   const soon = (wanted: boolean[]) =>
-    eventually(both, seen => {
-      expect(seen.filter((answers, at) => answers && wanted[at] === false)).toEqual([])
-      return seen.join() === wanted.join()
-    })
+    eventually(
+      both,
+      seen => {
+        expect(seen.filter((answers, at) => answers && wanted[at] === false)).toEqual([])
+        return seen.join() === wanted.join()
+      },
+      100,
+    )
   await soon([true, true])
   await hosts.cutLink(1, ['gossip'])
   await soon([true, false])

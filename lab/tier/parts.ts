@@ -21,23 +21,37 @@ export function part(name: string): string {
   return found
 }
 
-/** Repeats `ask` until its answer is good. @throws after `withinMs`, with the last answer */
+/**
+ * Repeats `ask` until its answer is good.
+ * @param pauseMs between two questions. Default: 100 to 500 ms, longer after a slow answer. Give it
+ * if the test checks every answer
+ * @throws after `withinMs`, with the last answer
+ */
 export async function eventually<T>(
   ask: () => Promise<T> | T,
   isGood: (answer: T) => boolean,
-  pauseMs = 100,
+  pauseMs?: number,
   withinMs = BROKEN_MS,
 ): Promise<T> {
   const deadlineMs = performance.now() + withinMs
   for (;;) {
+    const askedAtMs = performance.now()
     const answer = await Promise.resolve()
       .then(ask)
       .catch((error: Error) => error)
     if (!(answer instanceof Error) && isGood(answer)) return answer
     if (performance.now() > deadlineMs)
       throw new Error(`not within ${withinMs} ms; the last answer was ${inspect(answer)}`)
-    await pause(pauseMs)
+    await pause(pauseMs ?? pauseAfter(performance.now() - askedAtMs))
   }
+}
+
+/**
+ * One status costs an agent 10 to 20 ms of processor time. On a busy machine, ten questions a
+ * second would take that time from the work that the test waits for.
+ */
+function pauseAfter(answerMs: number): number {
+  return Math.min(Math.max(100, 10 * answerMs), 500)
 }
 
 function inspect(answer: unknown): string {
