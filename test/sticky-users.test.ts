@@ -13,7 +13,7 @@ import { apiRequest, type HistoryPage } from '../src/api/index.ts'
 import { Scope } from '../src/base/index.ts'
 import { connectRpc, type RpcClient } from '../src/serf/index.ts'
 import { eventually } from '../lab/tier/parts.ts'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../lab/tier/tier.ts'
+import { PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../lab/tier/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../bin/muster')
 const USERS = 200
@@ -265,6 +265,7 @@ async function standUp(
 
 test('the view counters of 200 sticky users rise by exactly one per request through 60 pool changes and a reload', async () => {
   await using tier = await Tier.open()
+  tier.webapp = WEBAPP
   await using scope = new Scope()
   const { lb, clients } = await standUp(tier, scope, { sticky: 'cookie' })
   const reloads = (await lb.status()).balancer?.haproxy.reloads ?? 0

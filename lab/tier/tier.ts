@@ -28,6 +28,7 @@ const run = promisify(execFile)
 const ROOT = resolve(import.meta.dirname, '../..')
 const MUSTER = join(ROOT, 'bin/muster')
 export const WEBAPP = join(ROOT, 'dist/webapp.js')
+const PLAIN_WEBAPP = join(ROOT, 'lab/tier/plain-webapp.mjs')
 /**
  * A shell script that writes its pid in the namespace to a file, and then replaces itself with
  * the command.
@@ -66,6 +67,8 @@ export class Tier implements AsyncDisposable {
   readonly ports: Ports
   /** The `bin/muster` that starts the next agents. */
   program = MUSTER
+  /** The application of the next servers. */
+  webapp = WEBAPP
   readonly #hosts: TierHosts
   readonly #parts: Part[] = []
 
@@ -79,9 +82,14 @@ export class Tier implements AsyncDisposable {
     this.directory = directory
   }
 
-  /** @param hosts end with the tier. Default: loopback addresses */
+  /**
+   * Opens a tier for a test. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
+   * @param hosts end with the tier. Default: loopback addresses
+   */
   static async open(hosts?: TierHosts): Promise<Tier> {
-    return new Tier(hosts ?? (await Loopback.open()))
+    const tier = new Tier(hosts ?? (await Loopback.open()))
+    tier.webapp = PLAIN_WEBAPP
+    return tier
   }
 
   ip(host: number): string {
@@ -141,7 +149,7 @@ export class Tier implements AsyncDisposable {
 
   /** Starts the sample web application on a host, without an agent. */
   web(name: string, host: number): Part {
-    return this.run(`${name}-web`, [process.execPath, WEBAPP], this.webEnv(name, host), host)
+    return this.run(`${name}-web`, [process.execPath, this.webapp], this.webEnv(name, host), host)
   }
 
   /** Starts a real `serf agent`. */
@@ -253,7 +261,7 @@ export class Tier implements AsyncDisposable {
 
   /** The section `services` for the sample application in pool `web`. */
   services(name: string, host: number, restart: object = {}): object {
-    const command = [process.execPath, WEBAPP]
+    const command = [process.execPath, this.webapp]
     const env = this.webEnv(name, host)
     return { web: { command, env, pool: 'web', port: this.ports.web, ready: { http: '/' }, restart } }
   }
