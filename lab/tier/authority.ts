@@ -120,7 +120,7 @@ export class TestAuthority implements AsyncDisposable {
       port: PORTS.pebble,
       method,
       path,
-      headers,
+      headers: { ...headers, connection: 'keep-alive' }, // saves a handshake for each request
       rejectUnauthorized: false,
       servername: '',
     }
