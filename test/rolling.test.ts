@@ -129,6 +129,8 @@ const NAMES = BACKENDS.map(host => `web-${host}`)
 async function standUp(tier: Tier, cluster: object, stop: object) {
   writeFileSync(join(tier.directory, 'app.mjs'), APP)
   const balancers = BALANCERS.map(host => balancerOn(tier, host, cluster))
+  // Then each server joins each balancer. What gossip misses would otherwise come with a push/pull, up to a minute later.
+  for (const one of balancers) await eventually(() => one.status(), Boolean)
   const backends = new Map(BACKENDS.map(host => [host, backendOn(tier, host, cluster, stop)]))
   for (const one of balancers) await untilReady(one, NAMES)
   return { balancers, backends }
@@ -163,13 +165,13 @@ test('a server that stops names a frozen balancer and waits for it until the dea
   const { balancers, backends } = await standUp(tier, cluster, stop)
   const [first, second, third] = balancers as [TierAgent, TierAgent, TierAgent]
   const haproxy = (await third.status()).balancer?.haproxy.pid as number
-  const load = startUsers([1, 2].map(host => tier.ip(host)))
-  await pause(500)
   const leaving = backends.get(11) as TierAgent
   await eventually(
     () => leaving.status(),
     ({ members }) => members.alive === BALANCERS.length + BACKENDS.length, // it knows lb-3
   )
+  const load = startUsers([1, 2].map(host => tier.ip(host)))
+  await pause(500)
   await tier.signal(haproxy, 'STOP')
   await tier.signal('lb-3', 'STOP')
   await tier.signal('web-11', 'TERM')
