@@ -1,4 +1,4 @@
-/** Half a minute of `npm run fuzz`: its corpora as they are, and so many changes of each. */
+/** A short form of `npm run fuzz`: its corpora as they are, and so many changes of each. */
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, expect, test } from 'vitest'

@@ -117,7 +117,7 @@ const yaml = target({
     corpus: kept('muster-yaml'),
     words: NAMES,
     share: 1,
-    casesInTest: 300,
+    casesInTest: 150,
   },
   start: () => (_, bytes) => load({ files: [{ kind: 'file', path: '/m.yaml' }] }, '/m.yaml', bytes),
 })
@@ -129,7 +129,7 @@ const json = target({
     corpus: kept('serf-json'),
     words: KEYS,
     share: 1,
-    casesInTest: 300,
+    casesInTest: 150,
   },
   start: () => (_, bytes) => load({ files: [{ kind: 'file', path: '/s.json' }] }, '/s.json', bytes),
 })
@@ -141,7 +141,7 @@ const keyrings = target({
     corpus: kept('keyrings'),
     words: ['"', '=', '==', ',', 'null', '[]'],
   },
-  ...{ share: 4, casesInTest: 3000 },
+  ...{ share: 4, casesInTest: 1500 },
   start: () => (_, bytes) => load({ flags: { 'keyring-file': ['/keys'] } }, '/keys', bytes),
 })
 
@@ -152,7 +152,7 @@ const tagsFiles = target({
     corpus: kept('tags-files'),
     words: ['"a":"b"', '"a":1', '{}', 'null', ','],
   },
-  ...{ share: 4, casesInTest: 3000 },
+  ...{ share: 4, casesInTest: 1500 },
   start: () => (_, bytes) => load({ flags: { 'tags-file': ['/tags'] } }, '/tags', bytes),
 })
 

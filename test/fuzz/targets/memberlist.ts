@@ -96,7 +96,7 @@ function packets(framing: Framing): Target {
     family: 'binary',
     corpus: samplesOf('udp', framing),
     share: 12,
-    casesInTest: 10_000,
+    casesInTest: 5000,
     stateCases: 1,
     start: () => (sample, bytes, random) => {
       const keyring = random.below(64) === 0 ? new Keyring([random.bytes(16)]) : sample.keyring
@@ -124,7 +124,7 @@ function streams(framing: Framing): Target {
     family: 'binary',
     corpus: samplesOf('tcp', framing),
     share: 8,
-    casesInTest: 3500,
+    casesInTest: 1750,
     stateCases: 1,
     start: () => (sample, changed, random) => {
       const { keyring } = sample

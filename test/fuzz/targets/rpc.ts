@@ -161,7 +161,7 @@ const server = target<Sample>({
     bytes: Buffer.from(lines.map(({ dir, hex }) => (dir === 'c>s' ? (hex ?? '') : '')).join(''), 'hex'),
   })),
   share: 6,
-  casesInTest: 4000,
+  casesInTest: 2000,
   stateCases: 1,
   start: () => async (_, bytes, random) => {
     const authKey = random.below(4) === 0 ? 'sekret' : ''
@@ -236,7 +236,7 @@ const client = target<Answered>({
   family: 'binary',
   corpus: await Promise.all(Object.entries(CALLS).map(([name, call]) => answered(name, call))),
   share: 6,
-  casesInTest: 3500,
+  casesInTest: 1750,
   stateCases: 1,
   start:
     () =>

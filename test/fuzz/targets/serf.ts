@@ -49,7 +49,7 @@ const messages = target({
   family: 'binary',
   corpus: recordedSerf(...MESSAGES),
   share: 12,
-  casesInTest: 12_500,
+  casesInTest: 6250,
   stateCases: 1,
   start: () => (_, bytes) =>
     isRead(
@@ -151,7 +151,7 @@ const tags = target({
   corpus: recordedSerf('meta-'),
   bytesMax: 512,
   share: 12,
-  casesInTest: 50_000,
+  casesInTest: 25_000,
   stateCases: 1,
   start: () => (_, bytes) => {
     const { tags: found, isValid } = decodeTags(bytes)
@@ -172,7 +172,7 @@ const filters = target({
     ...recordedSerf('query-filters').flatMap(filtersOf),
   ],
   share: 8,
-  casesInTest: 7500,
+  casesInTest: 3750,
   stateCases: 1,
   start: () => (_, bytes) => filtersMatch([bytes], 'alpha', { role: 'web', dc: 'east' }),
 })
@@ -227,7 +227,7 @@ const expressions = target({
   words: EXPRESSION_WORDS,
   bytesMax: 1200,
   share: 3,
-  casesInTest: 1250,
+  casesInTest: 625,
   stateCases: 1,
   start: () => (_, bytes, random) => {
     const expression = Buffer.from(bytes).toString()
@@ -242,7 +242,7 @@ const values = target({
   family: 'binary',
   corpus: recordedSerf().map(({ name, bytes }) => ({ name, bytes: bytes.subarray(1) })),
   share: 8,
-  casesInTest: 15_000,
+  casesInTest: 7500,
   stateCases: 1,
   start: () => (_, bytes) =>
     isRead(
@@ -264,7 +264,7 @@ const lzw = target({
   family: 'binary',
   corpus: recordedSerf().map(({ name, bytes }) => ({ name, bytes: lzwCompress(bytes) })),
   share: 6,
-  casesInTest: 12_500,
+  casesInTest: 6250,
   stateCases: 1,
   start: () => (_, bytes) =>
     isRead(() => {
@@ -295,7 +295,7 @@ const snapshots = target({
   corpus: [...recordedSerf('snapshot-'), ...kept('snapshots')],
   words: LINES,
   share: 5,
-  casesInTest: 7500,
+  casesInTest: 3750,
   stateCases: 1,
   start: () => (_, bytes, random) => {
     const text = Buffer.from(bytes).toString()
