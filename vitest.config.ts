@@ -1,4 +1,36 @@
 import { defineConfig } from 'vitest/config'
+import { BaseSequencer, type TestSpecification } from 'vitest/node'
+
+/**
+ * The longest files start first, so that none of them runs alone at the end. Files that need much processor time alternate
+ * with files that mostly wait: a test under load sends more requests the longer it takes.
+ */
+const FIRST = [
+  'test/https.test.ts',
+  'test/fuzz/fuzz.test.ts',
+  'test/better-than-serf.test.ts',
+  'test/serf-cli.test.ts',
+  'test/upgrade.test.ts',
+  'test/ring-interop.test.ts',
+  'test/serf-command.test.ts',
+  'test/containers.test.ts',
+  'test/key-grace.test.ts',
+  'test/rolling.test.ts',
+  'test/own-template.test.ts',
+  'test/serf-cli-muster.test.ts',
+  'test/door.test.ts',
+  'test/discovery.test.ts',
+  'test/faults.test.ts',
+  'test/serf-interop.test.ts',
+  'test/chain.test.ts',
+]
+
+class LongestFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const first = FIRST.flatMap(path => files.filter(({ moduleId }) => moduleId.endsWith(`/${path}`)))
+    return [...first, ...(await super.sort(files.filter(file => !first.includes(file))))]
+  }
+}
 
 export default defineConfig({
   test: {
@@ -17,6 +49,7 @@ export default defineConfig({
     ],
     isolate: false,
     pool: 'forks',
+    sequence: { sequencer: LongestFirst },
     maxWorkers: 3, // many tests mostly wait; with two, a core is idle for a third of the time
     maxConcurrency: 4, // tests that mostly wait, each with a tier of its own
     testTimeout: 300_000, // only a broken program takes so long, also on a busy machine
