@@ -22,6 +22,8 @@ import {
 import { askPeer } from '../src/api/index.ts'
 
 const IS_LONG = process.env['HTTPS'] !== undefined
+/** Tests that wait for renewals and time limits run only in `npm run test:https`. */
+const long = test.runIf(IS_LONG)
 const NAME = 'shop.example.test'
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
@@ -153,17 +155,20 @@ async function startSite(tier: Tier, authority: TestAuthority): Promise<TierAgen
   return balancer
 }
 
-test('muster apply replaces a certificate if acme.directory has changed, as the guide says for a stolen key', async () => {
-  await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier)
-  const balancer = await startSite(tier, authority)
-  const root = await authority.root()
-  const old = await served(tier.ip(1), root)
-  const path = join(balancer.directory, 'muster.yaml')
-  writeFileSync(path, readFileSync(path, 'utf8').replace('/dir"', '/dir#2"'))
-  await tier.ask(balancer, 'apply')
-  expect(await served(tier.ip(1), root)).not.toBe(old)
-})
+long(
+  'muster apply replaces a certificate if acme.directory has changed, as the guide says for a stolen key',
+  async () => {
+    await using tier = await Tier.open()
+    await using authority = await TestAuthority.start(tier)
+    const balancer = await startSite(tier, authority)
+    const root = await authority.root()
+    const old = await served(tier.ip(1), root)
+    const path = join(balancer.directory, 'muster.yaml')
+    writeFileSync(path, readFileSync(path, 'utf8').replace('/dir"', '/dir#2"'))
+    await tier.ask(balancer, 'apply')
+    expect(await served(tier.ip(1), root)).not.toBe(old)
+  },
+)
 
 test('port 80 redirects all requests except the challenges for its own names', async () => {
   await using tier = await Tier.open()
@@ -216,54 +221,55 @@ test('only an agent with the ring key gets a private key', async () => {
   expect(balancer.part.output).not.toContain('PRIVATE KEY')
 })
 
-test('each certificate is renewed in time, without a reload and without a failed handshake', {
-  timeout: 900_000,
-}, async () => {
-  const runMs = IS_LONG ? 600_000 : 0 // at least one renewal
-  await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier, { lifetimeS: IS_LONG ? 60 : 30 })
-  await authority.point(NAME, [1, 2])
-  const root = await authority.root()
-  const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
-  tier.backend('web-3', 3, { cluster: { encrypt: KEY } })
-  for (const balancer of balancers) await untilReady(balancer, ['web-3'])
-  for (const host of [1, 2]) await untilServed(tier.ip(host), root)
-  await using load = loadOn(tier, {
-    url: `https://${tier.ip(1)}/`,
-    insecure: true,
-    ratePerSecond: IS_LONG ? 50 : 10,
-  })
-  const serials = [new Set<string>(), new Set<string>()]
-  const failures: string[] = []
-  let handshakes = 0
-  const shakeHands = () =>
-    Promise.all(
-      serials.map(async (seen, index) => {
-        handshakes++
-        await served(tier.ip(index + 1), root).then(
-          serial => seen.add(serial),
-          // On a busy machine, a few seconds are not enough for an order. So only the long form has a time limit.
-          ({ message }: Error) =>
-            (IS_LONG || message !== 'certificate has expired') && failures.push(message),
-        )
-      }),
-    )
-  const untilMs = performance.now() + runMs
-  const isOver = () =>
-    performance.now() > untilMs &&
-    serials.every(seen => seen.size > 1 && seen.size === serials[0]?.size)
-  await eventually(shakeHands, () => failures.length > 0 || isOver(), 50, runMs + 120_000)
-  const { orders } = authority
-  const { lost, sent } = await verdictOn(tier, load)
-  expect({ failures, lost, reloads: await reloadsOf(balancers) }).toEqual({
-    failures: [],
-    lost: 0,
-    reloads: [0, 0],
-  })
-  if (!IS_LONG) return
-  expect(orders).toBeLessThanOrEqual((serials[0]?.size ?? 0) + 1) // the next one may have begun
-  console.log({ certificates: serials[0]?.size, orders, handshakes, sent, lost })
-})
+long(
+  'each certificate is renewed in time, without a reload and without a failed handshake',
+  {
+    timeout: 900_000,
+  },
+  async () => {
+    const runMs = 600_000
+    await using tier = await Tier.open()
+    await using authority = await TestAuthority.start(tier, { lifetimeS: 60 })
+    await authority.point(NAME, [1, 2])
+    const root = await authority.root()
+    const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
+    tier.backend('web-3', 3, { cluster: { encrypt: KEY } })
+    for (const balancer of balancers) await untilReady(balancer, ['web-3'])
+    for (const host of [1, 2]) await untilServed(tier.ip(host), root)
+    await using load = loadOn(tier, {
+      url: `https://${tier.ip(1)}/`,
+      insecure: true,
+      ratePerSecond: 50,
+    })
+    const serials = [new Set<string>(), new Set<string>()]
+    const failures: string[] = []
+    let handshakes = 0
+    const shakeHands = () =>
+      Promise.all(
+        serials.map(async (seen, index) => {
+          handshakes++
+          await served(tier.ip(index + 1), root).then(
+            serial => seen.add(serial),
+            ({ message }: Error) => failures.push(message),
+          )
+        }),
+      )
+    const untilMs = performance.now() + runMs
+    const isOver = () =>
+      performance.now() > untilMs &&
+      serials.every(seen => seen.size > 1 && seen.size === serials[0]?.size)
+    await eventually(shakeHands, () => failures.length > 0 || isOver(), 50, runMs + 120_000)
+    const { orders } = authority
+    const { lost, sent } = await verdictOn(tier, load)
+    expect({ failures, lost, reloads: await reloadsOf(balancers) }).toEqual({
+      failures: [],
+      lost: 0,
+      reloads: [0, 0],
+    })
+    expect(orders).toBeLessThanOrEqual((serials[0]?.size ?? 0) + 1) // the next one may have begun
+    console.log({ certificates: serials[0]?.size, orders, handshakes, sent, lost })
+  },
+)
 
 test('a certificate comes into force although the disk is full, and another file of HAProxy is broken', async () => {
   await using tier = await Tier.open()
@@ -300,38 +306,35 @@ const STEPS = [
   '/certZ',
 ]
 
-describe('if the ordering balancer is killed', () => {
-  test.for(IS_LONG ? STEPS : ['/finalize-order'])(
-    'after %s, another one gets the certificate',
-    async step => {
-      await using tier = await Tier.open()
-      await using authority = await TestAuthority.start(tier)
-      await authority.point(NAME, [1, 2])
-      const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
-      let survivor = 0
-      authority.beforeAnswer = async path => {
-        if (!path.startsWith(step)) return
-        authority.beforeAnswer = undefined
-        const isOrdering = ({ part }: TierAgent) => part.output.includes('ordering a certificate')
-        const index = await eventually(
-          () => balancers.findIndex(isOrdering),
-          found => found >= 0,
-        )
-        const victim = balancers[index] as TierAgent
-        const { pid, balancer } = await victim.status()
-        await authority.point(NAME, [2 - index]) // as a shared address would move
-        for (const target of [pid, balancer?.haproxy.pid ?? 0]) await tier.signal(target, 'KILL')
-        survivor = 2 - index
-      }
-      await eventually(
-        () => survivor,
-        host => host > 0,
+describe.runIf(IS_LONG)('if the ordering balancer is killed', () => {
+  test.for(STEPS)('after %s, another one gets the certificate', async step => {
+    await using tier = await Tier.open()
+    await using authority = await TestAuthority.start(tier)
+    await authority.point(NAME, [1, 2])
+    const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
+    let survivor = 0
+    authority.beforeAnswer = async path => {
+      if (!path.startsWith(step)) return
+      authority.beforeAnswer = undefined
+      const isOrdering = ({ part }: TierAgent) => part.output.includes('ordering a certificate')
+      const index = await eventually(
+        () => balancers.findIndex(isOrdering),
+        found => found >= 0,
       )
-      await untilServed(tier.ip(survivor), await authority.root())
-      expect(authority.orders).toBeLessThanOrEqual(2)
-      if (IS_LONG) console.log(step, { orders: authority.orders })
-    },
-  )
+      const victim = balancers[index] as TierAgent
+      const { pid, balancer } = await victim.status()
+      await authority.point(NAME, [2 - index]) // as a shared address would move
+      for (const target of [pid, balancer?.haproxy.pid ?? 0]) await tier.signal(target, 'KILL')
+      survivor = 2 - index
+    }
+    await eventually(
+      () => survivor,
+      host => host > 0,
+    )
+    await untilServed(tier.ip(survivor), await authority.root())
+    expect(authority.orders).toBeLessThanOrEqual(2)
+    console.log(step, { orders: authority.orders })
+  })
 })
 
 test('a name that points elsewhere is explained and not ordered at once, and the own certificate stays in use', async () => {
@@ -372,36 +375,39 @@ test('a name that points elsewhere is explained and not ordered at once, and the
   await served(tier.ip(1), await authority.root())
 })
 
-test("the authority's limit is respected by the other balancer, by muster apply, and after a crash", async () => {
-  await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier)
-  await authority.point(NAME, [1])
-  let refusals = 0
-  authority.answer = ({ url }, response) => {
-    if (url !== '/order-plz') return false
-    refusals++
-    response
-      .writeHead(429, { 'retry-after': '7200' })
-      .end(JSON.stringify({ detail: 'too many certificates' }))
-    return true
-  }
-  const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
-  for (const balancer of balancers) await untilProblem(balancer, 'acme-refused')
-  await eventually(
-    () => readdirSync(join(tier.directory, 'lb-2/s/certificates')),
-    names => names.includes(`${NAME}.order.json`),
-  )
-  for (const { name } of balancers) await tier.signal(name, 'KILL')
-  await Promise.all(balancers.map(({ part }) => part.exited))
-  const again = tier.startAgain('lb-2', 2)
-  await untilProblem(again, 'acme-refused')
-  expect(await tier.ask(again, 'apply')).toContain(
-    'has refused the order: too many certificates. The next order is in 1 h',
-  )
-  expect(refusals).toBe(1)
-})
+long(
+  "the authority's limit is respected by the other balancer, by muster apply, and after a crash",
+  async () => {
+    await using tier = await Tier.open()
+    await using authority = await TestAuthority.start(tier)
+    await authority.point(NAME, [1])
+    let refusals = 0
+    authority.answer = ({ url }, response) => {
+      if (url !== '/order-plz') return false
+      refusals++
+      response
+        .writeHead(429, { 'retry-after': '7200' })
+        .end(JSON.stringify({ detail: 'too many certificates' }))
+      return true
+    }
+    const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
+    for (const balancer of balancers) await untilProblem(balancer, 'acme-refused')
+    await eventually(
+      () => readdirSync(join(tier.directory, 'lb-2/s/certificates')),
+      names => names.includes(`${NAME}.order.json`),
+    )
+    for (const { name } of balancers) await tier.signal(name, 'KILL')
+    await Promise.all(balancers.map(({ part }) => part.exited))
+    const again = tier.startAgain('lb-2', 2)
+    await untilProblem(again, 'acme-refused')
+    expect(await tier.ask(again, 'apply')).toContain(
+      'has refused the order: too many certificates. The next order is in 1 h',
+    )
+    expect(refusals).toBe(1)
+  },
+)
 
-test('a wildcard is checked in DNS by a hook, and works with a template of the user', async () => {
+long('a wildcard is checked in DNS by a hook, and works with a template of the user', async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   const [hook, template] = [join(tier.directory, 'hook'), join(tier.directory, 'own.hbs')]
@@ -443,7 +449,7 @@ test('without a ring key, a balancer gets its own certificate, and says why it c
   expect((await untilProblem(second, 'acme-wrong-answer')).until).toBeUndefined()
 })
 
-test('a balancer that cannot ask another one says so, and gets its own certificate', async () => {
+long('a balancer that cannot ask another one says so, and gets its own certificate', async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])

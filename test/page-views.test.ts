@@ -146,7 +146,7 @@ test('the past is a quote without buttons, and a link can name it', async () => 
   expect(page.url()).toMatch(/\/$/)
 })
 
-test('no calm headline stays while the agent is frozen or restarts', async () => {
+test.runIf(IS_FULL)('no calm headline stays while the agent is frozen or restarts', async () => {
   await using agent = await ScriptedSite.start(SITES.well)
   await using page = await openPage(browser, agent.link())
   const iconOf = () => page.locator('link').getAttribute('href')
@@ -172,40 +172,43 @@ test('no calm headline stays while the agent is frozen or restarts', async () =>
   await untilHeadline(page, 'Users are waiting. web has no server left.')
 })
 
-test('a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing', async () => {
-  await using agent = await ScriptedSite.start(SITES.crashing)
-  await using page = await openPage(browser, agent.link('used'))
-  expect(await page.locator('main').innerText()).toMatch(/works only once.*muster dashboard/s)
-  if (IS_FULL) expect(await flawsOf(page)).toEqual([])
+test.runIf(IS_FULL)(
+  'a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing',
+  async () => {
+    await using agent = await ScriptedSite.start(SITES.crashing)
+    await using page = await openPage(browser, agent.link('used'))
+    expect(await page.locator('main').innerText()).toMatch(/works only once.*muster dashboard/s)
+    if (IS_FULL) expect(await flawsOf(page)).toEqual([])
 
-  await page.goto(agent.link('viewer'))
-  await page.getByText('muster restart app --on web-2').waitFor()
-  expect(await page.locator('.action button').count()).toBe(0)
-  expect(await page.evaluate('[location.hash, sessionStorage.length, localStorage.length]')).toEqual([
-    '',
-    0,
-    1,
-  ])
+    await page.goto(agent.link('viewer'))
+    await page.getByText('muster restart app --on web-2').waitFor()
+    expect(await page.locator('.action button').count()).toBe(0)
+    expect(await page.evaluate('[location.hash, sessionStorage.length, localStorage.length]')).toEqual([
+      '',
+      0,
+      1,
+    ])
 
-  const setHidden = (value: boolean) =>
-    page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true })
+    const setHidden = (value: boolean) =>
+      page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true })
       document.dispatchEvent(new Event('visibilitychange'))`)
-  agent.isFrozen = true
-  agent.show(SITES.hurt)
-  await setHidden(true)
-  await eventually(
-    () => agent.streams.size,
-    size => size === 0,
-    20,
-  )
-  await eventually(
-    () => page.title(),
-    title => title.startsWith('Users are waiting.'),
-    20,
-  )
+    agent.isFrozen = true
+    agent.show(SITES.hurt)
+    await setHidden(true)
+    await eventually(
+      () => agent.streams.size,
+      size => size === 0,
+      20,
+    )
+    await eventually(
+      () => page.title(),
+      title => title.startsWith('Users are waiting.'),
+      20,
+    )
 
-  agent.keys.clear()
-  await setHidden(false)
-  await untilHeadline(page, 'This page needs a key.')
-  expect(await page.locator('body').innerText()).not.toContain('web')
-})
+    agent.keys.clear()
+    await setHidden(false)
+    await untilHeadline(page, 'This page needs a key.')
+    expect(await page.locator('body').innerText()).not.toContain('web')
+  },
+)

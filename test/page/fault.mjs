@@ -10,12 +10,12 @@ if (fault === 'never-ready') await new Promise(() => setInterval(() => {}, 1_000
 function look() {
   fault = read()
   if (fault === 'crash') throw new Error('connect ECONNREFUSED 10.0.0.31:5432')
-  for (const kept = []; fault === 'out-of-memory'; ) kept.push(new Array(100_000).fill(0))
+  for (const kept = []; fault === 'out-of-memory'; ) kept.push(Array.from({ length: 100_000 }))
 }
 look()
 setInterval(look, 50).unref()
 
-const { emit } = Server.prototype
+const emit = Reflect.get(Server.prototype, 'emit')
 Server.prototype.emit = function (event, request, response) {
   const pass = () => emit.apply(this, arguments)
   if (event !== 'request') return pass()
