@@ -39,7 +39,9 @@ export interface SiteReport {
   /** Numbers of members that this node hears, and that it should hear. Both count this node. */
   readonly hears: { readonly alive: number; readonly all: number }
   readonly verdict: Verdict
-  /** The findings of `muster doctor` that need a look, the worst first. At most 20. */
+  /** What to do about the trouble of the headline. */
+  readonly next?: SiteStep | undefined
+  /** The troubles that the headline does not name, each with its cause. The worst is first. At most 20. */
   readonly problems: readonly { readonly sentence: string; readonly server?: string | undefined }[]
   /** The addresses on which this balancer takes requests, such as `:443`. */
   readonly addresses: readonly string[]
@@ -52,10 +54,18 @@ export interface SiteReport {
   readonly changes: readonly SiteChange[]
 }
 
+export interface SiteStep {
+  /** For example `Read its log.` */
+  readonly advice: string
+  readonly command?: string | undefined
+}
+
 export interface SiteBalancer {
   readonly name: string
-  /** Why it takes no requests or cannot be asked, in a few words. */
+  /** A trouble of the balancer itself, in a few words. */
   readonly problem?: string | undefined
+  /** True while its HAProxy is down. Nothing is measured then. */
+  readonly isDown?: boolean
 }
 
 export interface SitePool {
@@ -80,6 +90,12 @@ export interface SiteServer {
   readonly note: string
   /** The sentence of `muster why`. Absent if all is well. */
   readonly sentence?: string | undefined
+  /** The line of its log that explains its last crash. */
+  readonly errorLine?: string | undefined
+  /** True if it gets less traffic, because it is slow. Its figures then always have `answerMs`. */
+  readonly isSlow?: boolean | undefined
+  /** True if this node is cut off from its agent. The server itself may be well. */
+  readonly isCutOff?: boolean | undefined
   /** Why its agent cannot be asked for a restart, logs or figures. Absent: it can. */
   readonly unreachable?: string | undefined
 }
@@ -120,6 +136,7 @@ export interface SiteChange {
   /** Repeats are folded, such as `web-2 crashed, 4 times`. */
   readonly what: string
   readonly why: string
+  /** Empty if no person did it. */
   readonly who: string
   readonly isTrouble: boolean
 }

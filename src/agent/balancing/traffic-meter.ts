@@ -41,6 +41,8 @@ interface PoolReading extends Figures {
 
 interface ServerTraffic {
   readonly figures: Figures
+  /** HAProxy's mean answer time, however old it is. */
+  readonly meanMs: number
   /** The counts of the last readings with requests, the newest first. */
   readonly last: readonly (Counts & { readonly atMs: number })[]
 }
@@ -75,8 +77,10 @@ export class TrafficMeter {
     return this.#history
   }
 
-  figuresOf(pool: string, address: string): Figures | undefined {
-    return this.#servers.get(`${pool} ${address}`)?.figures
+  /** @param isSlow a slow server gets few requests, but its answer time is what people look for */
+  figuresOf(pool: string, address: string, isSlow = false): Figures | undefined {
+    const server = this.#servers.get(`${pool} ${address}`)
+    return server && isSlow ? { ...server.figures, answerMs: server.meanMs } : server?.figures
   }
 
   /** Counts the requests of a server in the last 10 s. Of a quiet server, it counts its last 20. */
@@ -104,7 +108,9 @@ export class TrafficMeter {
         const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
         const [queued, failedCount] = [sumOf(counts, 'queued'), sumOf(counts, 'failed')]
         const hasWaited = now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0)
-        const figures = figuresOf(counts, seconds, now + queued)
+        const measured = figuresOf(counts, seconds, now + queued)
+        // While requests wait for the first server, nobody is answered, and HAProxy's mean is old.
+        const figures = now > 0 ? { ...measured, answerMs: undefined } : measured
         const requestCount = sumOf(counts, 'requests')
         return [pool, { ...figures, requestCount, failedCount, queued, hasWaited }] as const
       },
@@ -144,7 +150,8 @@ export class TrafficMeter {
       const isNeeded = (one: (typeof last)[number], index: number) =>
         atMs - one.atMs < RECENT_READINGS * 1_000 ||
         sumOf(last.slice(0, index), 'requests') < REQUESTS_MIN
-      return [key, { figures, last: last.filter(isNeeded) }]
+      const meanMs = Math.max(...counts.map(({ answerMs }) => answerMs))
+      return [key, { figures, meanMs, last: last.filter(isNeeded) }]
     })
     this.#servers = new Map(servers)
   }

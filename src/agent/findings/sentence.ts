@@ -18,7 +18,8 @@ export function sentenceOf({ code, about }: Pick<Finding, 'code' | 'about'>): st
   return fillTemplate(FINDINGS[code], path => fieldOf(about, path))
 }
 
-function fieldOf(c: Case, path: string): unknown {
+/** Reads a field of a sentence's template. */
+export function fieldOf(c: Case, path: string): unknown {
   const [name = ''] = path.split('.', 1)
   const compute = COMPUTED_FIELDS[name]
   return valueAt(compute === undefined ? c : { [name]: compute(c) }, path)

@@ -3,7 +3,7 @@
  * `to-sentence.ts` fills in the fields:
  *
  * - `{field}` is the value of a field. `{field|ago}`, `{field|utc}` and `{field|quoted}` format
- *   it, and `{field|server}` becomes `1 server` or `2 servers`.
+ *   it, `{field|share}` becomes `half`, and `{field|server}` becomes `1 server` or `2 servers`.
  * - `[text]` is left out if a field in it has no value. Fields outside brackets are required.
  * - A code can have several sentences. The first one that has all its required fields is used.
  */
@@ -321,7 +321,7 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
 export const GUARDS: Readonly<Record<GuardReport['guard'], Sentence>> = {
   flapping: '{server} failed too often; traffic resumes in {forMs}',
   'slow server':
-    '{server} answers much slower than the others of pool {pool}: it gets only {share} of its normal traffic',
+    '{server} answers much slower than the others of pool {pool}: it gets only {share|share} of its normal traffic',
   'mass disappearance':
     "{failed} of {of} servers of pool {pool} belong to failed members; they stay in traffic while HAProxy's checks pass",
 }

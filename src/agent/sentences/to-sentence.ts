@@ -10,6 +10,7 @@ const ALERT_SUMMARY = /: (Fatal errors|Error\(s\)) found in configuration/
 const NAMES_MAX = 5
 const QUOTE_LENGTH_MAX = 160
 const LINE_LENGTH_MAX = 300
+const SHARES: Readonly<Record<number, string>> = { 0.5: 'half', 0.25: 'a quarter' }
 
 type Coded = CodedMessage | GuardReport | MissingSetting | Pick<DriftReport, 'outcome'>
 
@@ -82,6 +83,7 @@ function fieldText(field: string, readField: FieldReader): string | undefined {
   if (value === undefined || value === '' || (Array.isArray(value) && value.length === 0))
     return undefined
   if (format === 'quoted') return quoteLine(String(value))
+  if (format === 'share') return SHARES[Number(value)] ?? String(value)
   if (format === 'utc') return `${String(value).slice(0, 19).replace('T', ' ')} UTC`
   if (format === 'ago')
     return `${formatAge(Number(readField('facts.nowMs')) - Date.parse(String(value)))} ago`

@@ -6,11 +6,15 @@ export const CHANGE_KINDS = ['harm', 'command', 'agent', 'member'] as const
 const CHANGES_MIN = 5
 const CHANGES_MAX = 50
 const HOUR_MS = 3_600_000
+/** Joins with at most this pause between them are one change. */
+const JOIN_PAUSE_MS = 60_000
+
+type Change = SiteChange & { readonly isJoin?: boolean }
 
 /** The last changes of the site. A change that repeats is listed once, with its number. */
 export class Changes {
   /** The newest is first. */
-  #list: (SiteChange & { readonly times: number })[] = []
+  #list: (Change & { readonly times: number })[] = []
   /** The words of the last record about harm. More records follow while only its numbers change. */
   #lastTrouble = ''
 
@@ -28,24 +32,26 @@ export class Changes {
   }
 
   list(nowMs: number): SiteChange[] {
-    return this.#list
-      .filter(({ atMs }, index) => atMs <= nowMs && (index < CHANGES_MIN || nowMs - atMs < HOUR_MS))
-      .map(({ times, ...change }) =>
-        times === 1 ? change : { ...change, what: `${change.what}, ${times} times` },
-      )
+    const known = this.#list.filter(({ atMs }) => atMs <= nowMs)
+    const counted = known.map(({ times, ...change }) =>
+      times === 1 ? change : { ...change, what: `${change.what}, ${times} times`, isJoin: false },
+    )
+    return mergeJoins(counted).filter(
+      ({ atMs }, index) => index < CHANGES_MIN || nowMs - atMs < HOUR_MS,
+    )
   }
 
-  #changeOf(record: JournalRecord): Omit<SiteChange, 'atMs'> | undefined {
+  #changeOf(record: JournalRecord): Omit<Change, 'atMs'> | undefined {
     const { what, why, who, how } = columnsOf(record as unknown as HistoryRecord)
     if (record.kind === 'command') {
       const outcome = how === 'done' || how === '-' ? '' : how
       return { what, why: [why, outcome].filter(Boolean).join('; '), who, isTrouble: false }
     }
     if (record.kind === 'agent' && record.event === 'started')
-      return { what: `The agent of ${record.node} started`, why, who: 'muster', isTrouble: false }
+      return { what: `The agent of ${record.node} started`, why, who: '', isTrouble: false }
     if (record.kind === 'member' && (record.event === 'join' || record.event === 'leave')) {
       const words = `${record.member} ${record.event === 'join' ? 'joined' : 'left'}`
-      return { what: words, why, who: 'muster', isTrouble: false }
+      return { what: words, why, who: '', isTrouble: false, isJoin: record.event === 'join' }
     }
     if (record.kind !== 'harm') return undefined
     const trouble = record.harm === 'none' ? '' : record.trouble
@@ -55,9 +61,22 @@ export class Changes {
       return {
         what: 'The trouble is over',
         why: record.users && record.trouble,
-        who: 'muster',
+        who: '',
         isTrouble: false,
       }
-    return { what: trouble.replace(/\.$/, ''), why: '', who: 'muster', isTrouble: true }
+    return { what: trouble.replace(/\.$/, ''), why: '', who: '', isTrouble: true }
   }
+}
+
+/** Makes `4 hosts joined` from a run of joins. @param changes the newest first */
+function mergeJoins(changes: readonly Change[]): SiteChange[] {
+  const runs: { readonly newest: SiteChange; count: number }[] = []
+  for (const [index, { isJoin, ...change }] of changes.entries()) {
+    const [run, later] = [runs.at(-1), changes[index - 1]]
+    if (run && isJoin && later?.isJoin && later.atMs - change.atMs <= JOIN_PAUSE_MS) run.count++
+    else runs.push({ newest: change, count: 1 })
+  }
+  return runs.map(({ newest, count }) =>
+    count === 1 ? newest : { ...newest, what: `${count} hosts joined`, why: '' },
+  )
 }

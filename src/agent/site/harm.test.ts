@@ -2,8 +2,9 @@ import { expect, test } from 'vitest'
 import { headlineOf } from '../../api/index.ts'
 import type { Finding } from '../findings/cases.ts'
 import type { Facts } from '../findings/facts.ts'
+import { nextStepOf } from './advice.ts'
 import { HarmTracker } from './harm.ts'
-import { troublesOf } from './troubles.ts'
+import { troublesOf, withoutEffects } from './troubles.ts'
 import { verdictOf } from './verdict.ts'
 
 const facts = { node: 'lb', pools: [], records: [] } as unknown as Facts
@@ -114,4 +115,20 @@ test('the headline names two troubles, and servers with the same trouble togethe
   expect(balancer()(1, {}, ...frozen, finding('journal', 'lb'))).toBe(
     'reserve: web-1 and 3 more are frozen, and the disk of lb is full or read-only. Users are not affected.',
   )
+})
+
+test('while HAProxy is down, only troubles with a cause of their own need a look', () => {
+  const troubles = troublesOf([
+    finding('pool-empty', 'web'),
+    finding('requests-fail', 'web'),
+    finding('journal', 'lb'),
+  ])
+  const codes = (isDown: boolean) => withoutEffects(troubles, isDown).map(one => one.finding.code)
+  expect(codes(false)).toEqual(['pool-empty', 'journal'])
+  expect(codes(true)).toEqual(['journal'])
+})
+
+test('the advised command never has a name that a shell would run', () => {
+  expect(nextStepOf(finding('slow', 'web-2')).command).toBe('muster why web-2')
+  expect(nextStepOf(finding('slow', 'a;reboot')).command).toBe('muster doctor')
 })

@@ -3,15 +3,16 @@ import type { Harm } from '../../api/index.ts'
 import { sumOf } from '../../base/index.ts'
 import type { Reading } from '../balancing/traffic-meter.ts'
 import { RECENT_MS } from '../findings/rules.ts'
+import { causeOf } from './advice.ts'
 import { TrafficWatch } from './traffic-watch.ts'
-import { causeOf, inSentence, type Trouble } from './troubles.ts'
+import { headlineTroubles, inSentence, type Trouble } from './troubles.ts'
 
 export const HARMS = ['none', 'reserve', 'users'] as const
 
 /** With these effects, the harm is `users`. `unserved`: a pool is empty, and its requests have waited or failed. */
 const USERS_EFFECTS = ['down', 'waiting', 'unserved', 'expired', 'silent'] as const
 /** `idle`: a pool is empty, but no request has come. `unsure`: another balancer is not heard. */
-const HARMLESS_EFFECTS = ['idle', 'unsure', 'none'] as const
+const HARMLESS_EFFECTS = ['idle', 'unsure', 'slow', 'none'] as const
 /** What users meet now, the worst first. */
 export const EFFECTS = [
   ...USERS_EFFECTS,
@@ -136,8 +137,9 @@ export class HarmTracker {
     tally.wasFelt ||= !HARMLESS_EFFECTS.some(one => one === effect)
     const harm =
       USERS_EFFECTS.some(one => one === effect) || this.traffic.failsOften() ? 'users' : 'reserve'
-    const words = this.#describe(observed, incident)
-    return { harm, effect, ...words, sinceMs, ...tally, failed: tally.failed + newFailures }
+    const { trouble, detail: why } = this.#describe(observed, incident)
+    const detail = `${this.#isDown ? '' : shareText(this.traffic.failedShare())} ${why}`.trim()
+    return { harm, effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
   }
 
   #openIncident(atMs: number): Incident {
@@ -175,18 +177,14 @@ export class HarmTracker {
     { node, troubles }: Observed,
     { cause }: Incident,
   ): Pick<BalancerHarm, 'trouble' | 'detail'> {
-    // Failed requests are mostly the effect of another trouble, which can be over already.
-    const [first, second] = troubles.filter(({ finding }) => finding.code !== 'requests-fail')
-    if (this.#isDown) {
-      const detail = first?.finding.code === 'haproxy-down' ? causeOf(first.finding) : ''
-      return { trouble: `HAProxy on ${node} is down`, detail }
-    }
-    if (first === undefined && cause !== undefined)
+    const [first, second] = headlineTroubles(troubles, this.#isDown)
+    const detail = first === undefined ? '' : causeOf(first.finding)
+    if (this.#isDown || first === undefined) return { trouble: `HAProxy on ${node} is down`, detail }
+    // The cause of failed requests can be over already.
+    if (first.finding.code === 'requests-fail' && cause !== undefined)
       return { trouble: cause.words, detail: cause.detail }
-    const main = first ?? (troubles[0] as Trouble)
-    const isCutOff = main.finding.code === 'partition' // then the other troubles may not be real
-    const more = second === undefined || isCutOff ? '' : `, and ${inSentence(second.words)}`
-    return { trouble: `${main.words}${more}`, detail: causeOf(main.finding) }
+    const more = second === undefined ? '' : `, and ${inSentence(second.words)}`
+    return { trouble: `${first.words}${more}`, detail }
   }
 
   #effectOf(observed: Observed, { unservedPools }: Incident): Effect {
@@ -203,6 +201,7 @@ export class HarmTracker {
       'no-certificate': has('certificate-missing'),
       idle: observed.emptyPools.length > 0,
       unsure: observed.hasUnheardBalancer,
+      slow: observed.troubles.some(({ finding }) => finding.code === 'slow'),
       none: true,
     }
     return EFFECTS.find(effect => conditions[effect]) ?? 'none'
@@ -211,4 +210,11 @@ export class HarmTracker {
 
 export function rankOf({ harm }: { readonly harm: Harm }): number {
   return HARMS.indexOf(harm)
+}
+
+/** A request can begin in one second and fail in the next. So "all" begins a little below 1. */
+function shareText(share: number): string {
+  if (share === 0) return ''
+  if (share >= 0.95) return 'All requests fail now.'
+  return share > 0.6 ? 'Most requests fail now.' : `1 in ${Math.round(1 / share)} requests fails now.`
 }

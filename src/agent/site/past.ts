@@ -103,7 +103,8 @@ export class Past {
       servers: (byPool.get(name) ?? []).map(toSiteServer),
     }))
     const changes = now.changes.filter(change => change.atMs <= atMs)
-    return { ...now, balancers: [{ name: now.node }], problems: [], jobs: [], pools, changes }
+    const unknown = { next: undefined, problems: [], jobs: [] }
+    return { ...now, ...unknown, balancers: [{ name: now.node }], pools, changes }
   }
 }
 

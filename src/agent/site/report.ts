@@ -7,11 +7,24 @@ import type { DrainFacts, Facts } from '../findings/facts.ts'
 import { caseFindings } from '../findings/findings.ts'
 import { sentenceOf } from '../findings/sentence.ts'
 import type { CertificateMessage } from '../sentences/codes.ts'
+import type { Code } from '../sentences/table.ts'
 import { joinNames } from '../sentences/to-sentence.ts'
 import type { HarmMessage } from './other-balancers.ts'
-import { byName, noteOf } from './troubles.ts'
+import { byName, isStarting, noteOf, type Trouble } from './troubles.ts'
 
 const NO_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
+
+/** The words in the balancer's box, for troubles of the balancer itself. */
+const OWN_PROBLEMS: Readonly<Partial<Record<Code, string>>> = {
+  partition: 'is cut off',
+  alone: 'is alone',
+  disk: 'cannot write',
+  journal: 'cannot write',
+  certificate: 'needs a new certificate',
+  template: 'invalid configuration',
+  'config-refused': 'invalid configuration',
+  'config-invalid': 'invalid configuration',
+}
 
 /** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
 export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): SitePool[] {
@@ -61,6 +74,9 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): SiteServer
     needsLook: wrong !== undefined,
     note: wrong === undefined ? calmNote : noteOf(wrong),
     sentence: notable && sentenceOf(notable),
+    errorLine: wrong && about.service?.errorLine,
+    isSlow: findings.some(({ code }) => code === 'slow') || undefined,
+    isCutOff: wrong?.code === 'partition' || undefined,
     unreachable: whyUnreachable(about, canAskOthers),
   }
 }
@@ -110,7 +126,12 @@ export function calmSummary(pools: readonly SitePool[]): string {
   return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${wanted}`
 }
 
-export function balancersFor({ node, members }: Facts, all: readonly HarmMessage[]): SiteBalancer[] {
+export function balancersFor(
+  { node, members }: Facts,
+  all: readonly HarmMessage[],
+  troubles: readonly Trouble[],
+): SiteBalancer[] {
+  const [ownProblem] = troubles.flatMap(({ finding }) => OWN_PROBLEMS[finding.code] ?? [])
   const others = members.filter(
     one => one.tags['role'] === 'balancer' && one.name !== node && one.status !== 'left',
   )
@@ -118,7 +139,8 @@ export function balancersFor({ node, members }: Facts, all: readonly HarmMessage
     ({ name, status }) => {
       if (status === 'failed') return { name, problem: 'is not heard' }
       const isDown = all.some(({ balancer, effect }) => balancer === name && effect === 'down')
-      return isDown ? { name, problem: 'HAProxy is down' } : { name }
+      if (isDown) return { name, problem: 'HAProxy is down', isDown }
+      return { name, problem: name === node ? ownProblem : undefined }
     },
   )
 }
@@ -158,19 +180,23 @@ export function routesFor(
       ...others.map(host => ({ host, pool: pool as string })),
     ].map(route => ({ ...route, certificateEndMs: endOf(route.host) }))
   })
-  return [...new Map(routes.map(route => [JSON.stringify(route), route])).values()]
+  // HTTP and HTTPS share one row. It shows the certificate that ends first.
+  const rows = groupBy(routes, ({ host, path, pool }: SiteRoute) => JSON.stringify([host, path, pool]))
+  const endMsOf = (route: SiteRoute) => route.certificateEndMs ?? Number.POSITIVE_INFINITY
+  return [...rows.values()].map(same => same.reduce((a, b) => (endMsOf(b) < endMsOf(a) ? b : a)))
 }
 
 /** Lists the drains of operators, and the services that stop or start on purpose. */
-export function jobsFor({ drains, servers, services }: Facts): SiteJob[] {
+export function jobsFor({ drains, servers }: Facts, findings: readonly Finding[]): SiteJob[] {
   const stops = servers
     .filter(({ why }) => why === 'draining')
     .map(({ name, traffic }) => ({
       title: `Stopping ${name}`,
       note: `${formatCount(traffic?.sessions ?? 0, 'request')} left`,
     }))
-  const starts = services
-    .filter(({ state, failure }) => state === 'starting' && failure === undefined)
+  const starts = findings
+    .filter(isStarting)
+    .flatMap(({ about }) => about.service ?? [])
     .map(({ name, node }) => ({
       title: `Starting ${name} on ${node}`,
       note: 'it gets requests when it is ready',
@@ -186,7 +212,6 @@ function drainJob({ server, pool, by, reason, sessions, heldBack }: DrainFacts):
   return {
     title: isDone ? `${server} is drained` : `Draining ${server}`,
     note: `${isDone ? '' : `${progress}; `}by ${by}${reason === undefined ? '' : `: “${reason}”`}`,
-    progress: isDone ? 1 : undefined,
     stop: {
       label: 'Take it back',
       command: `muster drain --undo ${server}${pool === undefined ? '' : ` --pool ${pool}`}`,

@@ -25,17 +25,17 @@ import type { AgentConfig } from '../config/index.ts'
 import type { Finding } from '../findings/cases.ts'
 import type { Facts } from '../findings/facts.ts'
 import { findingsOf } from '../findings/findings.ts'
-import { sentenceOf } from '../findings/sentence.ts'
 import type { Warning } from '../sentences/codes.ts'
 import { collectFacts } from '../why/collect.ts'
 import type { Sources } from '../why/sources.ts'
+import { causeOf, nextStepOf } from './advice.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
 import { type BalancerHarm, HarmTracker, NO_HARM, rankOf } from './harm.ts'
 import { OnHarm } from './on-harm.ts'
 import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
 import { Past } from './past.ts'
 import * as report from './report.ts'
-import { type Trouble, troublesOf } from './troubles.ts'
+import { headlineTroubles, isStarting, type Trouble, troublesOf, withoutEffects } from './troubles.ts'
 import { verdictOf } from './verdict.ts'
 
 export interface SiteDeps {
@@ -239,8 +239,8 @@ export class Site implements SiteBackend {
       ]),
     )
     const servers = this.#now().site.pools.flatMap(({ name, servers }) =>
-      servers.flatMap(({ id, address = '' }) => {
-        const figures = reading && balancing.traffic.figuresOf(name, address)
+      servers.flatMap(({ id, address = '', isSlow }) => {
+        const figures = reading && balancing.traffic.figuresOf(name, address, isSlow)
         return figures === undefined ? [] : [[id, figures] as const]
       }),
     )
@@ -302,33 +302,40 @@ export class Site implements SiteBackend {
     this.#listeners.notify({ event: 'site', data: { ...this.#moment, traffic: this.#sample } })
   }
 
-  #reportOf(facts: Facts, findings: readonly Finding[], [trouble]: readonly Trouble[]): SiteReport {
+  #reportOf(facts: Facts, findings: readonly Finding[], troubles: readonly Trouble[]): SiteReport {
     const { sources, balancing, config, canAskOthers, deploys } = this.#deps
     const { node, cluster, nowMs } = facts
     const pools = report.poolsFor(facts, balancing.status(), canAskOthers)
     const all = [this.#ownMessage(), ...this.#others.messages()]
     const verdict = verdictOf(all)
-    // The headline can also be about HAProxy, another balancer, or a trouble that is over.
-    const finding = trouble && verdict.trouble.startsWith(trouble.words) ? trouble.finding : undefined
+    const { isDown } = this.#tracker
+    // The headline can also be that of another balancer.
+    const isOwn = verdict.trouble === `${this.#own.trouble}.`
+    const named = isOwn ? headlineTroubles(troubles, isDown) : []
+    const finding: Finding | undefined =
+      isOwn && isDown
+        ? { code: 'haproxy-down', severity: 'wrong', about: { facts, name: node } }
+        : (named[0]?.finding ?? findings.find(({ code }) => code === 'other-balancer'))
     const server = finding && report.serverOf(finding)
     const carried = finding?.code === 'pool-empty' ? '' : report.whoCarries(pools, server)
     const more = verdict.harm === 'none' ? report.calmSummary(pools) : carried
-    const problems = findings.filter(({ severity }) => severity === 'wrong').slice(0, PROBLEMS_MAX)
+    const problems = withoutEffects(troubles, isDown).filter(one => !named.includes(one))
     return {
       name: config().dashboard.name,
       colour: config().dashboard.colour,
       node,
       hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
       verdict: { ...verdict, detail: `${verdict.detail} ${more}`.trim(), server },
-      problems: problems.map(finding => ({
-        sentence: sentenceOf(finding),
+      next: finding === undefined || isStarting(finding) ? undefined : nextStepOf(finding),
+      problems: problems.slice(0, PROBLEMS_MAX).map(({ words, finding }) => ({
+        sentence: `${words}. ${causeOf(finding)}`,
         server: report.serverOf(finding),
       })),
       addresses: report.addressesFor(balancing.settings()),
-      balancers: report.balancersFor(facts, all),
+      balancers: report.balancersFor(facts, all, troubles),
       pools,
       routes: report.routesFor(balancing.settings(), sources.certificates()),
-      jobs: [...deploys(), ...report.jobsFor(facts)],
+      jobs: [...deploys(), ...report.jobsFor(facts, findings)],
       changes: this.#changes.list(Math.ceil(nowMs) + 1),
     }
   }

@@ -6,6 +6,8 @@ import type { Warning } from '../sentences/codes.ts'
 const FAILED_SHARE = 0.05
 /** Requests queue in every short peak. A queue counts if it lasts for this many readings. */
 const QUEUE_READINGS = 3
+/** The share of failed requests is a mean of this many readings, so that it does not jump. */
+const SHARE_READINGS = 3
 /** A site is busy with this many requests a second, for a minute, with hardly a pause. */
 const BUSY = { rateMin: 10, seconds: 60, activeSecondsMin: 55 }
 const SILENT_SECONDS = 5
@@ -62,6 +64,14 @@ export class TrafficWatch {
   failingPools(): string[] {
     const pools = Object.entries(this.#readings.at(-1)?.pools ?? {})
     return pools.filter(([, { failedCount }]) => failedCount > 0).map(([pool]) => pool)
+  }
+
+  /** Returns the share of requests that fail now. 0 if none has failed in the last second. */
+  failedShare(): number {
+    const last = this.#readings.slice(-SHARE_READINGS)
+    const failing = last.slice(last.findLastIndex(({ site }) => site.failed === 0) + 1)
+    const pools = failing.flatMap(reading => Object.values(reading.pools))
+    return sumOf(pools, 'failedCount') / Math.max(1, sumOf(pools, 'requestCount'))
   }
 
   failsOften(): boolean {

@@ -1,8 +1,8 @@
 /** Turns findings into the few words of a headline, such as `web-2 keeps crashing`. */
-import { sentenceOf } from '../findings/sentence.ts'
 import type { Finding } from '../findings/cases.ts'
 import type { Code } from '../sentences/table.ts'
-import { joinNames, quoteLine } from '../sentences/to-sentence.ts'
+import { joinNames } from '../sentences/to-sentence.ts'
+import { isOwnCertificate } from './advice.ts'
 
 /** The forms of each verb: for one and for several subjects, then the same in the past. */
 const VERBS = {
@@ -78,8 +78,8 @@ const PHRASES: Readonly<Partial<Record<Code, Phrase>>> = {
 }
 
 const CERTIFICATE_PHRASES: Readonly<Record<string, Phrase>> = {
-  'certificate-missing': ['is', 'missing', 'The certificate for'],
-  'certificate-expired': ['has', 'expired', 'The certificate for'],
+  'certificate-missing': ['is', 'missing'],
+  'certificate-expired': ['has', 'expired'],
 }
 
 /** These findings come first in a headline, because they explain the others or hurt users. */
@@ -90,6 +90,12 @@ const REPEATS: readonly Code[] = ['failed-members', 'mass-disappearance', 'other
 const VAGUE: readonly Code[] = [
   ...(['not-ready', 'withdrawn', 'entering', 'recovering', 'not-placed', 'unclaimed'] as const),
   ...(['alone', 'pool-empty', 'pool-below-minimum', 'requests-fail'] as const),
+]
+
+/** These findings hold even if this node is cut off, or its HAProxy is down. */
+const INDEPENDENT: readonly Code[] = [
+  ...(['certificate', 'disk', 'journal', 'template', 'config-refused', 'config-invalid'] as const),
+  ...(['crashed', 'crash-loop', 'quarantined', 'frozen', 'wrong-port'] as const),
 ]
 
 /** Sorts `web-2` before `web-10`. */
@@ -114,7 +120,7 @@ export function troublesOf(findings: readonly Finding[]): Trouble[] {
     const key = phraseOf(finding).join()
     const group = groups.get(key) ?? { first: finding, names: new Set() }
     groups.set(key, group)
-    group.names.add(isAboutNode(finding) ? finding.about.facts.node : finding.about.name)
+    group.names.add(subjectOf(finding))
   }
   return [...groups.values()].map(({ first, names }) => ({
     words: wordsOf(phraseOf(first), [...names].sort(byName), 'present'),
@@ -122,6 +128,31 @@ export function troublesOf(findings: readonly Finding[]): Trouble[] {
     isVague: VAGUE.includes(first.code),
     finding: first,
   }))
+}
+
+/** Picks the one or two troubles that the headline names. */
+export function headlineTroubles(troubles: readonly Trouble[], isDown: boolean): Trouble[] {
+  if (isDown) return troubles.filter(({ finding }) => finding.code === 'haproxy-down')
+  // Failed requests are mostly the effect of another trouble.
+  const causes = troubles.filter(({ finding }) => finding.code !== 'requests-fail')
+  if (causes.length === 0) return [...troubles]
+  // If this node is cut off, the other troubles may not be real.
+  return causes.slice(0, causes[0]?.finding.code === 'partition' ? 1 : 2)
+}
+
+/** Leaves out the troubles that are only an effect of another one. */
+export function withoutEffects(troubles: readonly Trouble[], isDown: boolean): Trouble[] {
+  const isBlind = isDown || troubles.some(({ finding }) => isAboutNode(finding))
+  return troubles.filter(({ finding: { code, about } }) =>
+    isBlind
+      ? INDEPENDENT.includes(code) && about.service?.name !== 'haproxy'
+      : code !== 'requests-fail',
+  )
+}
+
+/** True for a start that has not taken long so far. */
+export function isStarting({ code, about }: Finding): boolean {
+  return code === 'not-ready' && (about.service?.stateAgeMs ?? 0) < START_MS
 }
 
 /** Returns the words beside a server's name, such as `keeps crashing`. */
@@ -132,34 +163,33 @@ export function noteOf(finding: Finding): string {
   return `${subject} ${verb} ${rest}`.trim()
 }
 
-/** Returns the cause of a finding: a quote of the program if there is one. */
-export function causeOf(finding: Finding): string {
-  const { code, about } = finding
-  if (code === 'pool-empty' && about.worstFinding !== undefined) return causeOf(about.worstFinding)
-  const isCrash = code === 'crashed' || code === 'crash-loop' || code === 'quarantined'
-  const quote = isCrash ? quoteLine(about.service?.errorLine) : undefined
-  return quote === undefined
-    ? `${sentenceOf(finding).replace(/^(the|pool|no|all) /, word => word[0]?.toUpperCase() + word.slice(1))}.`
-    : `The last error of ${about.name}: ${quote}.`
-}
-
 /** Makes the words of a trouble fit into the middle of a sentence. A name keeps its case. */
 export function inSentence(words: string): string {
   return words.replace(/^(The|Pools?) /, start => start.toLowerCase())
 }
 
-function phraseOf({ code, about: { service, warning, facts } }: Finding): Phrase {
+function phraseOf(finding: Finding): Phrase {
+  const { code, about } = finding
+  const { service, warning, facts } = about
   if (code === 'partition')
     return facts.cluster.alive <= 1 ? ['hears', 'no other host'] : ['is', 'cut off from other hosts']
-  if (code === 'certificate')
-    return CERTIFICATE_PHRASES[warning?.code ?? ''] ?? ['is', 'not renewed', 'The certificate for']
+  if (code === 'certificate') {
+    const [verb, rest] = CERTIFICATE_PHRASES[warning?.code ?? ''] ?? ['is', 'not renewed']
+    return [verb, rest, isOwnCertificate(finding) ? 'The certificate' : 'The certificate for']
+  }
   if (code === 'crashed' || code === 'crash-loop' || code === 'quarantined') {
     if (service?.failureCode === 'out-of-memory') return ['ran', 'out of memory']
     if (service?.failureCode === 'ready-timeout') return ['does', 'not get ready']
     if (code === 'crashed' && (service?.restarts ?? 0) >= 2) return ['keeps', 'crashing']
   }
-  if (code === 'not-ready' && (service?.stateAgeMs ?? 0) < START_MS) return ['is', 'starting']
+  if (isStarting(finding)) return ['is', 'starting']
   return PHRASES[code] ?? ['has', 'a problem']
+}
+
+function subjectOf(finding: Finding): string {
+  const { name, facts } = finding.about
+  if (isAboutNode(finding)) return facts.node
+  return isOwnCertificate(finding) ? name.slice(name.lastIndexOf('/') + 1) : name
 }
 
 /** These findings also come for each server, but the cause is on this node. */

@@ -64,6 +64,7 @@ function usersText(worst: NamedHarm, affected: readonly NamedHarm[], hasOthers: 
   if (now !== undefined) return failed === 0 ? now : `${now} ${formatCount(failed, 'request')} failed.`
   const tally = tallyText(affected, hasOthers)
   if (tally !== '') return effect === 'failing' ? `${tally}.` : `${tally}, but that is over.`
+  if (effect === 'slow') return 'No request fails, but some are slow.'
   return effect === 'unsure' ? `Users of ${balancer} are not affected.` : NOT_AFFECTED
 }
 
