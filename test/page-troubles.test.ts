@@ -19,6 +19,9 @@ import { Ring } from './page/ring.ts'
 import { TROUBLES } from './page/troubles.ts'
 
 const IS_FULL = process.env['PAGE'] !== undefined
+const PICTURES = process.env['PICTURES']
+/** After this time, the figures are those of the trouble. */
+const SETTLE_MS = 2_500
 const full = test.runIf(IS_FULL)
 
 let browser: Browser
@@ -62,9 +65,8 @@ async function checkViews(page: Page, name: string): Promise<void> {
   for (const [view, [{ viewport }, colorScheme]] of Object.entries(views)) {
     await page.setViewportSize(viewport)
     await page.emulateMedia({ colorScheme })
-    const directory = process.env['PICTURES']
-    if (directory)
-      await page.screenshot({ path: join(directory, `${name.replaceAll(' ', '-')}-${view}.png`) })
+    if (PICTURES)
+      await page.screenshot({ path: join(PICTURES, `${name.replaceAll(' ', '-')}-${view}.png`) })
     expect(await axeFindings(page)).toEqual([])
   }
   await page.setViewportSize(WIDE.viewport)
@@ -89,6 +91,9 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
   const { headline, isRed } = shown.find(fits) as Shown
   if (trouble.harm !== undefined) expect(isRed).toBe(trouble.harm === 'users')
   const namedMs = (shown.find(one => one.headline.includes('web-2'))?.atMs ?? 0) - causedMs
+  const { next } = trouble
+  if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
+  if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
   if (IS_FULL) await checkViews(page, name)
 
   await ring.load.stop()

@@ -100,7 +100,7 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   await button(page, 'Restart').waitFor()
   expect(await focusOn(page)).toBe('Server web-3')
   while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
-  for (const key of ['Enter', 'Tab']) await page.keyboard.press(key)
+  for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
   await page.getByText('The restart has begun.').waitFor()
   await page.keyboard.press('Enter')
   await page.getByText('pool web would have too few servers.').waitFor()

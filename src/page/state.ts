@@ -37,7 +37,25 @@ export const isDark = signal(false)
 export const isVisible = signal(true)
 
 export const site = computed(() => (past.value ? past.value.site : liveSite.value))
-export const traffic = computed(() => (past.value ? past.value.traffic : liveTraffic.value))
+export const sample = computed(() => (past.value ? past.value.traffic : liveTraffic.value))
+export const isDown = computed(() => site.value?.balancers[0]?.isDown === true)
+export const readyIds = computed(() => {
+  const servers = site.value?.pools.flatMap(pool => pool.servers) ?? []
+  return new Set(servers.filter(({ state }) => state === 'ready').map(({ id }) => id))
+})
+/** The sample can be older than the report. So this leaves out the figures that cannot be true any more. */
+export const traffic = computed((): TrafficSample | undefined => {
+  if (sample.value === undefined || isDown.value) return undefined
+  const { site: all, servers } = sample.value
+  const ready = Object.entries(servers ?? {}).filter(([id]) => readyIds.value.has(id))
+  return {
+    ...sample.value,
+    site: readyIds.value.size > 0 ? all : { ...all, answerMs: undefined },
+    servers: servers && Object.fromEntries(ready),
+  }
+})
+/** The class for figures of requests that fail or wait. */
+export const badClass = computed(() => (site.value?.verdict.harm === 'users' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` in whole minutes, for views that need not change each second. */
 export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)

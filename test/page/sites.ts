@@ -12,6 +12,7 @@ const crashed = {
   state: 'out',
   needsLook: true,
   note: 'keeps crashing',
+  errorLine: 'Error: connect ECONNREFUSED 10.0.0.31:5432',
   sentence: `It ended 42 s ago with exit status 1. ${CRASH}`,
 } as const
 const drained = {
@@ -39,7 +40,7 @@ function pool(
   return { name, servers }
 }
 
-function change(agoS: number, what: string, why: string, who = 'muster') {
+function change(agoS: number, what: string, why: string, who = '') {
   return { atMs: NOW_MS - agoS * 1000, what, why, who, isTrouble: what.includes('crashed') }
 }
 
@@ -71,7 +72,7 @@ const crashing: SiteReport = {
     sinceMs: NOW_MS - 154_000,
     server: 'web/web-2:3000',
   },
-  problems: [{ sentence: 'web-2 keeps crashing', server: 'web/web-2:3000' }],
+  next: { advice: 'Read its log.', command: 'muster logs app --everywhere' },
   pools: [pool('web', 3, { 2: crashed }), pool('api', 3, { 2: drained })],
   jobs: [
     {
@@ -111,7 +112,6 @@ export const SITES = {
   troubles: {
     ...crashing,
     problems: [
-      ...crashing.problems,
       { sentence: 'the certificate of shop.example ends in 3 days' },
       { sentence: 'api-1 answers slowly', server: 'api/api-1:3000' },
     ],
@@ -160,6 +160,7 @@ export const SITES = {
     node: bad,
     verdict: { ...crashing.verdict, trouble: bad, detail: bad },
     problems: Array.from({ length: 20 }, (_, index) => ({ sentence: index + bad })),
+    next: { advice: bad, command: bad },
     addresses: [bad, ':1', ':2'],
     balancers: [{ name: bad, problem: bad }],
     pools: [

@@ -12,6 +12,10 @@ export interface Trouble extends RingOptions {
   readonly detail?: RegExp
   /** Absent: `reserve`, or `users` if enough requests have failed. */
   readonly harm?: Harm
+  /** The step that the page advises. */
+  readonly next?: RegExp
+  /** True if the trouble ends by itself within seconds. */
+  readonly isShort?: boolean
   /** The time until the headline names web-2. */
   readonly withinMs?: number
 }
@@ -35,20 +39,31 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     cause: ring => signal(ring, 'KILL'),
     headline: /web-2 crashed\./,
     detail: /SIGKILL/,
+    isShort: true,
     withinMs: 1_000,
   },
   'crash loop': {
     cause: fault('crash'),
     headline: /web-2 keeps crashing\./,
     detail: /ECONNREFUSED 10\.0\.0\.31:5432.*web-1 and web-3 carry/,
+    next: /muster logs web --everywhere$/,
   },
   'out of memory': {
     cause: fault('out-of-memory'),
     headline: /web-2 (crashed|keeps crashing)\./,
     detail: /out of memory/,
   },
-  frozen: { cause: ring => signal(ring, 'STOP'), headline: /web-2 is frozen\./, withinMs: 4_000 },
-  slow: { cause: fault('slow'), headline: /web-2 is slow\./ },
+  frozen: {
+    cause: ring => signal(ring, 'STOP'),
+    headline: /web-2 is frozen\./,
+    next: /on web-2\. kill -CONT \d+$/,
+    withinMs: 4_000,
+  },
+  slow: {
+    cause: fault('slow'),
+    headline: /web-2 is slow\. No request fails, but some are slow\./,
+    detail: /only (half|a quarter) of/,
+  },
   'wrong port': {
     cause: startWith('wrong-port'),
     headline: /web-2 listens on the wrong port\./,
@@ -63,6 +78,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
   'application answers 500': {
     cause: fault('errors', SERVERS),
     headline: /requests failed\. web-1, web-2 and web-3 answer with errors\./,
+    detail: /^All requests fail now\./,
     harm: 'users',
   },
   'host cut off': {
@@ -78,6 +94,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     cause: async ring =>
       ring.tier.signal((await ring.lb.status()).balancer?.haproxy.pid as number, 'KILL'),
     headline: /No request gets through\. HAProxy on lb is down\./,
+    isShort: true,
     harm: 'users',
   },
   'pool empty': {
@@ -123,6 +140,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     },
     headline: /Users are waiting\..* Pool web has no server\./,
     detail: /drained by/,
+    next: /muster drain --undo web-\d$/,
     harm: 'users',
   },
   'certificate expired': {
@@ -145,7 +163,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
       writeFileSync(file, JSON.stringify(config))
       await tier.ask(lb, 'apply').catch(() => undefined) // it warns
     },
-    headline: /Browsers refuse to connect\. The certificate .* has expired\./,
+    headline: /Browsers refuse to connect\. The certificate old\.pem has expired\./,
     harm: 'users',
   },
   'ring split': {

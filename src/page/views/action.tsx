@@ -4,6 +4,7 @@ import type { SiteAction } from '../../api/index.ts'
 import { type AgentError, request } from '../drivers/agent.ts'
 import { isLive, mayAct } from '../state.ts'
 import { quoted, sentence } from '../words.ts'
+import { Command } from './text.tsx'
 
 interface Props extends SiteAction {
   /** What to say after it has worked, if the page does not show that by itself. */
@@ -75,14 +76,5 @@ function Force({ command, run }: { command: string; run: (reason: string) => voi
       <button type="submit">Drain anyway</button>
       <Command text={`${command} --force --reason ${reason.value ? quoted(reason.value) : '…'}`} />
     </form>
-  )
-}
-
-/** Breaks lines only between words, not after a hyphen. */
-function Command({ text }: { text: string }) {
-  return (
-    <code>
-      {text.split(' ').map((word, index) => [index > 0 && ' ', <span key={index}>{word}</span>])}
-    </code>
   )
 }

@@ -1,12 +1,13 @@
 /** The card of one server. */
-import { computed, effect, useSignal } from '@preact/signals'
+import { computed, effect, signal, useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { HostReport, SiteServer } from '../../api/index.ts'
 import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
-import { isLive, liveSite, login, opened, past, site, traffic } from '../state.ts'
+import { isLive, liveSite, login, opened, readyIds, site, traffic } from '../state.ts'
 import { amount, bytes, percent, quoted, sentence } from '../words.ts'
 import { Action } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
+import { Text } from './text.tsx'
 
 type Service = HostReport['services'][number]
 
@@ -17,7 +18,9 @@ interface Subject {
 
 const HOST_POLL_MS = 3_000
 /** On narrower screens the card covers the page. The same number is in page.css. */
-const WIDE = '(min-width: 1201px)'
+const WIDE = matchMedia('(min-width: 1201px)')
+const isWide = signal(WIDE.matches)
+WIDE.addEventListener('change', () => (isWide.value = WIDE.matches))
 
 /** The element that gets the focus back. Undefined if the card has opened by itself. */
 let opener: Element | undefined
@@ -40,7 +43,8 @@ const worst = computed(() => {
 })
 // The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
 effect(() => {
-  if (worst.value === undefined || openServer.peek() || !matchMedia(WIDE).matches) return
+  if (!isWide.value && opener === undefined) opened.value = undefined
+  if (!isWide.value || worst.value === undefined || openServer.peek()) return
   opener = undefined
   opened.value = worst.value
 })
@@ -75,7 +79,9 @@ export function Card({ server, pool }: Subject) {
           Close
         </button>
       </header>
-      <p class="lead">{sentence(server.sentence ?? (server.note || usual))}</p>
+      <p class="lead">
+        <Text text={sentence(server.sentence ?? (server.note || usual))} />
+      </p>
       {isLive.value ? (
         <Present server={server} pool={pool} />
       ) : (
@@ -102,11 +108,7 @@ function Present({ server, pool }: Subject) {
       : (server.unreachable ?? error ?? (host && !own ? 'its agent does not run it' : undefined))
   return (
     <>
-      <dl>
-        <Traffic id={server.id} />
-        {host && <Resources host={host} service={service} />}
-      </dl>
-      {node && own && <Log node={node} service={own.name} />}
+      {server.member !== undefined && <Drain server={server} pool={pool} />}
       {node && own && (
         <Action
           label="Restart"
@@ -116,7 +118,11 @@ function Present({ server, pool }: Subject) {
           done="The restart has begun."
         />
       )}
-      {server.member !== undefined && <Drain server={server} pool={pool} />}
+      <dl>
+        <Traffic id={server.id} />
+        {host && <Resources host={host} service={service} />}
+      </dl>
+      {node && own && <Log node={node} service={own.name} errorLine={server.errorLine} />}
       {lack && <p class="hint">{sentence(server.member ? `No log and no restart: ${lack}` : lack)}</p>}
       {login.value?.role === 'viewer' && (
         <p class="hint">
@@ -128,7 +134,7 @@ function Present({ server, pool }: Subject) {
   )
 }
 
-function Drain({ server: { name, state }, pool }: Subject) {
+function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   if (state === 'drained')
     return (
       <Action
@@ -138,10 +144,11 @@ function Drain({ server: { name, state }, pool }: Subject) {
         path={pathOf('/v1/drain', { server: name })}
       />
     )
+  if (isCutOff) return null // the trouble is here, and a drain would not reach the other hosts
   const pools = site.value?.pools.filter(({ servers }) => servers.some(one => one.name === name)) ?? []
   return (
     <Action
-      label={state === 'out' ? 'Keep it out' : 'Drain'}
+      label="Drain"
       command={`muster drain ${quoted(name)}${pools.length > 1 ? ` --pool ${quoted(pool)}` : ''}`}
       method="POST"
       path={pathOf('/v1/drain', { server: name, pool })}
@@ -157,8 +164,9 @@ function Traffic({ id }: { id: string }) {
     failed > 0 ? `${amount(failed)}/s fail` : 'no errors',
     answerMs !== undefined && `${amount(answerMs)} ms`,
   ]
-  const none = traffic.value?.servers === undefined && past.value ? 'not measured' : 'none'
-  return <Fact name="Requests" parts={requests + failed > 0 ? parts : [none]} />
+  const none =
+    traffic.value?.servers?.[id] === undefined && readyIds.value.has(id) ? 'not measured' : 'none'
+  return <Fact name="Requests" parts={requests + failed > 0 || answerMs ? parts : [none]} />
 }
 
 function Resources({ host, service }: { host: HostReport; service: Service | undefined }) {
@@ -180,10 +188,10 @@ function Resources({ host, service }: { host: HostReport; service: Service | und
         ]}
       />
       <Fact
-        name="Free disk"
+        name="Disk"
         parts={[
-          isOtherDisk && `service ${bytes(diskFreeBytes)}`,
-          `host ${bytes(disk.freeBytes)} of ${bytes(disk.totalBytes)}`,
+          isOtherDisk && `service ${bytes(diskFreeBytes)} free`,
+          `${isOtherDisk ? 'host ' : ''}${bytes(disk.freeBytes)} free`,
         ]}
       />
     </>
@@ -204,12 +212,12 @@ function useHost(node: string | undefined): { host?: HostReport; error?: string 
   useEffect(() => {
     answer.value = {}
     if (node === undefined) return undefined
-    return repeatWhileVisible(HOST_POLL_MS, async signal => {
-      const fresh = await ask<HostReport>(pathOf('/v1/host', { node }), { signal }).then(
+    return repeatWhileVisible(HOST_POLL_MS, async ended => {
+      const fresh = await ask<HostReport>(pathOf('/v1/host', { node }), { signal: ended }).then(
         host => ({ host }),
         (error: Error) => ({ error: error.message }),
       )
-      if (!signal.aborted) answer.value = fresh
+      if (!ended.aborted) answer.value = fresh
     })
   }, [node])
   return answer.value

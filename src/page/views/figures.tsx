@@ -1,6 +1,6 @@
 /** The four figures, each with a line of its last ten minutes. */
 import type { Figures as Values } from '../../api/index.ts'
-import { MINUTE_MS, recent, shownMs, site, traffic } from '../state.ts'
+import { badClass, MINUTE_MS, recent, shownMs, site, traffic } from '../state.ts'
 import { amount, clock, duration } from '../words.ts'
 
 type Name = keyof Values
@@ -28,16 +28,16 @@ export function Figures() {
 function Figure({ name, title, unit }: { name: Name; title: string; unit: string }) {
   const value = traffic.value?.site[name]
   const isBad = name === 'failed' || name === 'waiting'
-  const { harm, sinceMs } = site.value?.verdict ?? {}
+  const { sinceMs } = site.value?.verdict ?? {}
   return (
     <div>
       <h2>{title}</h2>
-      <b class={isBad && value ? (harm === 'users' ? 'hurt' : 'look') : ''}>
+      <b class={isBad && value ? badClass.value : ''}>
         {amount(value)}
         {value !== undefined && <small>{unit}</small>}
       </b>
       <Line name={name} isBad={isBad} sinceMs={sinceMs} />
-      <small>{isBad ? lastTimeOf(name) : usualOf(name, unit, sinceMs)}</small>
+      <small>{isBad ? lastTimeOf(name, unit) : usualOf(name, unit, sinceMs)}</small>
     </div>
   )
 }
@@ -65,11 +65,11 @@ function Line({ name, isBad, sinceMs }: { name: Name; isBad: boolean; sinceMs: n
   )
 }
 
-function lastTimeOf(name: Name): string {
-  if (recent.value.length === 0) return 'not measured'
+function lastTimeOf(name: Name, unit: string): string {
+  if (recent.value.length === 0 || traffic.value === undefined) return 'not measured'
   if (traffic.value?.site[name]) {
     const most = Math.max(traffic.value.site[name], ...recent.value.map(one => one[name] ?? 0))
-    return `peak ${amount(most)} in ${duration(knownMs())}`
+    return `peak ${amount(most)}${unit}`
   }
   const last = recent.value.findLast(one => one[name])
   return last ? `last at ${clock(last.atMs)}` : `none in ${duration(knownMs())}`
@@ -82,7 +82,7 @@ function usualOf(name: Name, unit: string, sinceMs = 0): string {
   )
   if (before.length > 0) return `${amount(mean(before))}${unit} before the trouble`
   if (traffic.value === undefined) return 'not measured'
-  if (traffic.value.site[name] === undefined) return 'too few requests'
+  if (traffic.value.site[name] === undefined) return 'too few answers'
   const all = valuesOf(recent.value)
   return all.length > 0 ? `mean ${amount(mean(all))}${unit} in ${duration(knownMs())}` : ''
 }

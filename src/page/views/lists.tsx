@@ -1,9 +1,10 @@
 /** What runs now, what has changed, and where each host name goes. */
 import { useSignal } from '@preact/signals'
 import type { SiteChange, SiteJob, SiteRoute } from '../../api/index.ts'
-import { isFound, past, shownMinuteMs, traffic, wantedMs } from '../state.ts'
+import { badClass, isFound, past, shownMinuteMs, traffic, wantedMs } from '../state.ts'
 import { amount, clock, DAY_MS, duration } from '../words.ts'
 import { Action } from './action.tsx'
+import { Text } from './text.tsx'
 
 const CHANGES_SHOWN = 5
 const ROUTES_SHOWN = 8
@@ -45,7 +46,10 @@ export function Changes({ changes }: { changes: readonly SiteChange[] }) {
               {clock(atMs, shownMinuteMs.value)}
             </button>
             <div title={`${what} ${why}`}>
-              <span class={isTrouble ? 'look' : ''}>{what}</span> <small>{why}</small>
+              <span class={isTrouble ? 'look' : ''}>
+                <Text text={what} />
+              </span>{' '}
+              <small>{why}</small>
             </div>
             <small>{who}</small>
           </li>
@@ -98,7 +102,7 @@ function PoolCells({ pool }: { pool: string }) {
   return (
     <>
       {[requests, failed].map((value, index) => (
-        <td key={index} class={index === 1 && value ? 'n look' : 'n'}>
+        <td key={index} class={index === 1 && value ? `n ${badClass.value}` : 'n'}>
           {amount(value)}
           {value !== undefined && <small>/s</small>}
         </td>

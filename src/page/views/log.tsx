@@ -1,14 +1,22 @@
 /** The raw facts on a server's card: its log, and the evidence of `muster why`. */
 import { useSignal } from '@preact/signals'
-import { useEffect } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { LogPage, WhyEvidence, WhyFact, WhyReport } from '../../api/index.ts'
 import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
 import { duration, quoted } from '../words.ts'
 
 const LINES_MAX = 60
 const PAUSE_MS = 500
+/** The agent shortens the line that it quotes, so only its start is compared. */
+const QUOTE_CHARACTERS = 60
 
-export function Log({ node, service }: { node: string; service: string }) {
+interface Props {
+  readonly node: string
+  readonly service: string
+  readonly errorLine: string | undefined
+}
+
+export function Log({ node, service, errorLine }: Props) {
   const lines = useSignal<readonly string[] | undefined>(undefined)
   const problem = useSignal('')
   useEffect(() => {
@@ -26,15 +34,25 @@ export function Log({ node, service }: { node: string; service: string }) {
       }
     })
   }, [node, service])
+  const all = lines.value ?? []
+  const quote = errorLine?.slice(0, QUOTE_CHARACTERS).trim()
+  const marked = quote ? all.findLastIndex(line => line.includes(quote)) : -1
+  const box = useRef<HTMLDivElement>(null)
+  useLayoutEffect(() => {
+    const mark = box.current?.querySelector('mark')
+    if (!box.current || !mark || box.current.matches(':hover, :focus')) return // somebody reads
+    box.current.scrollTop += mark.getBoundingClientRect().top - box.current.getBoundingClientRect().top
+  }, [lines.value, marked])
   return (
     <>
-      <h3>Its last lines</h3>
+      <h3>Recent log</h3>
       <div class="lines">
-        <div tabIndex={0} role="group" aria-label="Log">
+        <div ref={box} tabIndex={0} role="group" aria-label="Log">
           <pre>
-            {lines.value?.length === 0 && 'It has written nothing.'}
-            {lines.value?.slice(0, -1).map(line => `${line}\n`)}
-            <b>{lines.value?.at(-1)}</b>
+            {lines.value?.length === 0 && 'No output yet'}
+            {all.map((line, index) =>
+              index === marked ? <mark key="error">{line}</mark> : `${line}\n`,
+            )}
           </pre>
         </div>
       </div>

@@ -2,7 +2,7 @@
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { SiteBalancer, SiteReport } from '../../api/index.ts'
-import { recent, search, site, traffic } from '../state.ts'
+import { badClass, isDown, past, readyIds, recent, sample, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { figuresOf, foundIn, Pool } from './pool.tsx'
 
@@ -63,16 +63,15 @@ export function TrafficMap({ site: { addresses, balancers, pools } }: { site: Si
   )
 }
 
-function Balancer({ name, problem, isOwn }: SiteBalancer & { isOwn: boolean }) {
-  const requests = isOwn ? traffic.value?.site.requests : traffic.value?.balancers[name]
+function Balancer({ name, problem, isDown, isOwn }: SiteBalancer & { isOwn: boolean }) {
+  const requests = isOwn ? traffic.value?.site.requests : sample.value?.balancers[name]
   const waiting = isOwn ? (traffic.value?.site.waiting ?? 0) : 0
   const rate = requests === undefined ? 'balancer' : requests ? `${amount(requests)}/s` : 'no requests'
-  const isHurt = isOwn && site.value?.verdict.harm === 'users'
-  const mood = problem === undefined && waiting === 0 ? '' : isHurt ? 'hurt' : 'look'
+  const mood = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
   return (
     <div class={`balancer ${isOwn ? 'own' : ''} ${mood}`}>
       <b title={name}>{name}</b>
-      <small>{problem ?? (waiting > 0 ? `${amount(waiting)} waiting` : rate)}</small>
+      <small>{waiting > 0 ? `${amount(waiting)} waiting` : (problem ?? rate)}</small>
     </div>
   )
 }
@@ -91,12 +90,23 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
     top += width
     return width > 0 ? band(balancer.right - 6, top - width / 2, row.left, row.y, width) : ''
   })
+  // The past has a sample only for each tenth second. A server can have come in between.
+  const unmeasured = rows.filter(
+    ({ ids }, index) =>
+      past.value && !isDown.value && !rates[index] && ids.some(id => readyIds.value.has(id)),
+  )
   const coming = Math.min(BAND_PX, (requests + waiting) * scale)
   return (
     <svg aria-hidden="true">
       <path d={band(start, balancer.y, balancer.left + 6, balancer.y, coming) + bands.join('')} />
+      <path class="unmeasured" d={unmeasured.map(row => line(balancer, row)).join('')} />
     </svg>
   )
+}
+
+function line(from: Box, to: Box): string {
+  const middle = (from.right + to.left) / 2
+  return `M${from.right} ${from.y}C${middle} ${from.y} ${middle} ${to.y} ${to.left} ${to.y}`
 }
 
 function band(x1: number, y1: number, x2: number, y2: number, width: number): string {

@@ -51,6 +51,7 @@ function WithoutKey() {
 
 function Top() {
   const { name = 'Muster', colour, node, hears } = site.value ?? liveSite.value ?? {}
+  const isKnown = past.value ? site.value !== undefined : contact.value === 'live'
   const isAll = hears?.alive === hears?.all
   const hosts = isAll ? `all ${hears?.all}` : `${hears?.alive} of ${hears?.all}`
   return (
@@ -60,7 +61,7 @@ function Top() {
       </svg>
       <b>{name}</b>
       <small class="seen">
-        {hears && `Seen from ${node}${hears.all > 1 ? `, which hears ${hosts} hosts` : ''}`}
+        {hears && `Seen from ${node}${isKnown && hears.all > 1 ? `, which hears ${hosts} hosts` : ''}`}
         {login.value?.role === 'viewer' && ' · read only'}
       </small>
       <Search />

@@ -1,5 +1,5 @@
 import type { Figures, SitePool, SiteServer } from '../../api/index.ts'
-import { isFound, search, traffic } from '../state.ts'
+import { badClass, isFound, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
@@ -20,7 +20,7 @@ export function Pool({ pool }: { pool: SitePool }) {
     <div class="pool">
       <h2>
         <span>{pool.name}</span>
-        <small>
+        <small class={ready === 0 && found.length > 0 ? `none ${badClass.value}` : ''}>
           {found.length > 0 ? `${ready} of ${pool.servers.length} in traffic` : 'no server'}
         </small>
       </h2>
@@ -46,7 +46,7 @@ export function foundIn({ name, servers }: SitePool): readonly SiteServer[] {
 /** Adds up the traffic of servers. Undefined if none of them was measured. */
 export function figuresOf(ids: readonly string[]): Omit<Figures, 'waiting'> | undefined {
   const all = ids.flatMap(id => traffic.value?.servers?.[id] ?? [])
-  if (all.length === 0) return undefined
+  if (all.length <= 1) return all[0]
   const sum = (part: (one: Figures) => number) => all.reduce((total, one) => total + part(one), 0)
   const timed = sum(one => (one.answerMs === undefined ? 0 : one.requests))
   return {
@@ -57,7 +57,7 @@ export function figuresOf(ids: readonly string[]): Omit<Figures, 'waiting'> | un
 }
 
 function Row({ server }: { server: SiteServer }) {
-  const { id, name, note, state, needsLook } = server
+  const { id, name, note, state, needsLook, isSlow } = server
   return (
     <button
       type="button"
@@ -69,7 +69,7 @@ function Row({ server }: { server: SiteServer }) {
       <Mark shape={shapeOf(server)} />
       <b>{name}</b>
       <small class="note">{note || (state === 'ready' ? '' : state)}</small>
-      <Numbers ids={[id]} showsZero={state === 'ready'} />
+      <Numbers ids={[id]} isSlow={isSlow} />
     </button>
   )
 }
@@ -100,23 +100,23 @@ function Dots({ servers }: { servers: readonly SiteServer[] }) {
           </button>
         ))}
       </div>
-      <Numbers ids={servers.map(({ id }) => id)} showsZero />
+      <Numbers ids={servers.map(({ id }) => id)} />
     </div>
   )
 }
 
 /** Only this part of a row is drawn again each second. */
-function Numbers({ ids, showsZero }: { ids: readonly string[]; showsZero: boolean }) {
+function Numbers({ ids, isSlow }: { ids: readonly string[]; isSlow?: boolean | undefined }) {
   const figures = figuresOf(ids)
-  if (figures === undefined || (figures.requests === 0 && !showsZero)) return null
+  if (figures === undefined) return null
   return (
     <span class="numbers">
-      {figures.failed > 0 && <small class="look">{amount(figures.failed)}/s fail</small>}
+      {figures.failed > 0 && <small class={badClass.value}>{amount(figures.failed)}/s fail</small>}
       <span>
         {amount(figures.requests)}
         <small>/s</small>
       </span>
-      <span>
+      <span class={isSlow ? 'look' : ''}>
         {figures.answerMs !== undefined && [amount(figures.answerMs), <small key="unit"> ms</small>]}
       </span>
     </span>

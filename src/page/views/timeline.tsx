@@ -104,7 +104,7 @@ function Picture() {
       ))}
       {marks.map(({ atMs, isTrouble }) => (
         <svg key={atMs} class={isTrouble ? 'event look' : 'event'} x={`${100 * shareOf(atMs)}%`}>
-          <path transform="translate(-7 -2) scale(.875)" d={SHAPES[isTrouble ? 'out' : 'change']} />
+          <path transform="translate(-7 -4) scale(.875)" d={SHAPES[isTrouble ? 'out' : 'change']} />
         </svg>
       ))}
     </svg>

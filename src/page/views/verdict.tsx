@@ -1,9 +1,10 @@
 import type { SiteReport } from '../../api/index.ts'
 import { headline } from '../headline.ts'
-import { contact, nowMs, past, site } from '../state.ts'
+import { contact, isLive, nowMs, past, site } from '../state.ts'
 import { clock, cut, sentence } from '../words.ts'
 import { openCard } from './card.tsx'
 import { Mark } from './mark.tsx'
+import { Command, Text } from './text.tsx'
 
 /** More problems than these are folded, so that the rest of the page stays in sight. */
 const PROBLEMS_SHOWN = 3
@@ -13,10 +14,17 @@ const HALF_CHARACTERS_MAX = 140
 export function Verdict() {
   const { harm, trouble, users, detail } = headline.value
   const halves = [
-    <em key="trouble">{cut(trouble, HALF_CHARACTERS_MAX)}</em>,
+    <em key="trouble">
+      <Text text={cut(trouble, HALF_CHARACTERS_MAX)} />
+    </em>,
     users && ' ',
-    <span key="users">{cut(users, HALF_CHARACTERS_MAX)}</span>,
+    users && (
+      <span key="users">
+        <Text text={cut(users, HALF_CHARACTERS_MAX)} />
+      </span>
+    ),
   ]
+  const next = isLive.value ? site.value?.next : undefined
   const isTrusted = past.value !== undefined || contact.value === 'live'
   return (
     <>
@@ -27,7 +35,16 @@ export function Verdict() {
         <div aria-live="polite">
           <h1>{harm === 'users' ? halves.reverse() : halves}</h1>
         </div>
-        {detail && <p class="detail">{detail}</p>}
+        {detail && (
+          <p class="detail">
+            <Text text={detail} />
+          </p>
+        )}
+        {next && (
+          <p class="next">
+            <b>Next:</b> <Text text={next.advice} /> {next.command && <Command text={next.command} />}
+          </p>
+        )}
       </section>
       {site.value && isTrusted && <Problems site={site.value} />}
     </>
@@ -35,28 +52,28 @@ export function Verdict() {
 }
 
 /** Lists the problems that the headline is not about. */
-function Problems({ site: { problems, verdict } }: { site: SiteReport }) {
-  const said = `${verdict.trouble} ${verdict.detail}`.toLowerCase()
-  const items = problems
-    .filter(({ server }) => server === undefined || server !== verdict.server)
-    .filter(problem => !said.includes(problem.sentence.toLowerCase()))
-    .map(({ server, sentence: text }, index) => (
-      <li key={index}>
-        <Mark shape="look" />
-        {server === undefined ? (
-          <span>{sentence(text)}</span>
-        ) : (
-          <button type="button" onClick={() => openCard(server)}>
-            <span>{sentence(text)}</span>
-          </button>
-        )}
-      </li>
-    ))
+function Problems({ site: { problems } }: { site: SiteReport }) {
+  const items = problems.map(({ server, sentence: text }, index) => (
+    <li key={index}>
+      <Mark shape="look" />
+      {server === undefined ? (
+        <span>
+          <Text text={sentence(text)} />
+        </span>
+      ) : (
+        <button type="button" onClick={() => openCard(server)}>
+          <span>
+            <Text text={sentence(text)} />
+          </span>
+        </button>
+      )}
+    </li>
+  ))
   if (items.length === 0) return null
   const shown = items.length > PROBLEMS_SHOWN + 1 ? PROBLEMS_SHOWN : items.length
   return (
     <section class="problems">
-      <h2>{verdict.server === undefined ? 'Needs a look' : 'Also needs a look'}</h2>
+      <h2>Also needs a look</h2>
       <div>
         <ul>{items.slice(0, shown)}</ul>
         {items.length > shown && (
