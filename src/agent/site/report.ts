@@ -20,7 +20,7 @@ const OWN_PROBLEMS: Readonly<Partial<Record<Code, string>>> = {
   alone: 'is alone',
   disk: 'cannot write',
   journal: 'cannot write',
-  certificate: 'needs a new certificate',
+  certificate: 'certificate trouble',
   template: 'invalid configuration',
   'config-refused': 'invalid configuration',
   'config-invalid': 'invalid configuration',

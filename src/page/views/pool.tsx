@@ -1,5 +1,5 @@
 import type { Figures, SitePool, SiteServer } from '../../api/index.ts'
-import { badClass, isFound, search, traffic } from '../state.ts'
+import { badClass, isDown, isFound, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
@@ -15,7 +15,7 @@ export function Pool({ pool }: { pool: SitePool }) {
   ]
   const rows = found.length > ROWS_MAX ? unusual.slice(0, ROWS_MAX) : found
   const dots = found.filter(server => !rows.includes(server))
-  const ready = pool.servers.filter(({ state }) => state === 'ready').length
+  const ready = isDown.value ? 0 : pool.servers.filter(({ state }) => state === 'ready').length
   return (
     <div class="pool">
       <h2>
