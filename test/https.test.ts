@@ -22,7 +22,7 @@ import {
 import { askPeer } from '../src/api/index.ts'
 
 const IS_LONG = process.env['HTTPS'] !== undefined
-/** Tests that wait for renewals and time limits run only in `npm run test:https`. */
+/** Tests that wait for time limits run only in `npm run test:https`. */
 const long = test.runIf(IS_LONG)
 const NAME = 'shop.example.test'
 const KEY = Buffer.alloc(32, 7).toString('base64')
@@ -221,55 +221,54 @@ test('only an agent with the ring key gets a private key', async () => {
   expect(balancer.part.output).not.toContain('PRIVATE KEY')
 })
 
-long(
-  'each certificate is renewed in time, without a reload and without a failed handshake',
-  {
-    timeout: 900_000,
-  },
-  async () => {
-    const runMs = 600_000
-    await using tier = await Tier.open()
-    await using authority = await TestAuthority.start(tier, { lifetimeS: 60 })
-    await authority.point(NAME, [1, 2])
-    const root = await authority.root()
-    const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
-    tier.backend('web-3', 3, { cluster: { encrypt: KEY } })
-    for (const balancer of balancers) await untilReady(balancer, ['web-3'])
-    for (const host of [1, 2]) await untilServed(tier.ip(host), root)
-    await using load = loadOn(tier, {
-      url: `https://${tier.ip(1)}/`,
-      insecure: true,
-      ratePerSecond: 50,
-    })
-    const serials = [new Set<string>(), new Set<string>()]
-    const failures: string[] = []
-    let handshakes = 0
-    const shakeHands = () =>
-      Promise.all(
-        serials.map(async (seen, index) => {
-          handshakes++
-          await served(tier.ip(index + 1), root).then(
-            serial => seen.add(serial),
-            ({ message }: Error) => failures.push(message),
-          )
-        }),
-      )
-    const untilMs = performance.now() + runMs
-    const isOver = () =>
-      performance.now() > untilMs &&
-      serials.every(seen => seen.size > 1 && seen.size === serials[0]?.size)
-    await eventually(shakeHands, () => failures.length > 0 || isOver(), 50, runMs + 120_000)
-    const { orders } = authority
-    const { lost, sent } = await verdictOn(tier, load)
-    expect({ failures, lost, reloads: await reloadsOf(balancers) }).toEqual({
-      failures: [],
-      lost: 0,
-      reloads: [0, 0],
-    })
-    expect(orders).toBeLessThanOrEqual((serials[0]?.size ?? 0) + 1) // the next one may have begun
-    console.log({ certificates: serials[0]?.size, orders, handshakes, sent, lost })
-  },
-)
+test('each certificate is renewed in time, without a reload and without a failed handshake', {
+  timeout: 900_000,
+}, async () => {
+  const runMs = IS_LONG ? 600_000 : 0 // at least one renewal
+  await using tier = await Tier.open()
+  await using authority = await TestAuthority.start(tier, { lifetimeS: IS_LONG ? 60 : 30 })
+  await authority.point(NAME, [1, 2])
+  const root = await authority.root()
+  const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
+  tier.backend('web-3', 3, { cluster: { encrypt: KEY } })
+  for (const balancer of balancers) await untilReady(balancer, ['web-3'])
+  for (const host of [1, 2]) await untilServed(tier.ip(host), root)
+  await using load = loadOn(tier, {
+    url: `https://${tier.ip(1)}/`,
+    insecure: true,
+    ratePerSecond: IS_LONG ? 50 : 10,
+  })
+  const serials = [new Set<string>(), new Set<string>()]
+  const failures: string[] = []
+  let handshakes = 0
+  const shakeHands = () =>
+    Promise.all(
+      serials.map(async (seen, index) => {
+        handshakes++
+        await served(tier.ip(index + 1), root).then(
+          serial => seen.add(serial),
+          // On a busy machine, a few seconds are not enough for an order. So only the long form has a time limit.
+          ({ message }: Error) =>
+            (IS_LONG || message !== 'certificate has expired') && failures.push(message),
+        )
+      }),
+    )
+  const untilMs = performance.now() + runMs
+  const isOver = () =>
+    performance.now() > untilMs &&
+    serials.every(seen => seen.size > 1 && seen.size === serials[0]?.size)
+  await eventually(shakeHands, () => failures.length > 0 || isOver(), 50, runMs + 120_000)
+  const { orders } = authority
+  const { lost, sent } = await verdictOn(tier, load)
+  expect({ failures, lost, reloads: await reloadsOf(balancers) }).toEqual({
+    failures: [],
+    lost: 0,
+    reloads: [0, 0],
+  })
+  if (!IS_LONG) return
+  expect(orders).toBeLessThanOrEqual((serials[0]?.size ?? 0) + 1) // the next one may have begun
+  console.log({ certificates: serials[0]?.size, orders, handshakes, sent, lost })
+})
 
 test('a certificate comes into force although the disk is full, and another file of HAProxy is broken', async () => {
   await using tier = await Tier.open()

@@ -101,7 +101,9 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   expect(await focusOn(page)).toBe('Server web-3')
   while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
   for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
-  await page.getByText('The restart has begun.').waitFor()
+  await page
+    .getByText('The restart is ordered. The last server of a pool may wait for another one.')
+    .waitFor()
   await page.keyboard.press('Enter')
   await page.getByText('pool web would have too few servers.').waitFor()
   if (IS_FULL) expect(await flawsOf(page)).toEqual([])

@@ -66,8 +66,11 @@ export function withoutSecrets<T>(value: T, before?: string): T {
   return JSON.parse(hideSecretsInJson(JSON.stringify(value), before)) as T
 }
 
-/** Variables of services, keys of sticky cookies, and settings whose own name says that they are secret. */
-const SECRET_SETTING = new RegExp(`(?:^|\\.)env(?:ironment)?(?:\\.|$)|\\.key$|(?:${WORDS})[^.]*$`, 'i')
+/** Variables of services, keys of sticky cookies, `on_harm` with the address of a webhook, and settings whose own name says that they are secret. */
+const SECRET_SETTING = new RegExp(
+  `(?:^|\\.)env(?:ironment)?(?:\\.|$)|\\.key$|^on_harm$|(?:${WORDS})[^.]*$`,
+  'i',
+)
 
 /** Tells whether the value of a setting is secret. @param path such as `cluster.encrypt` */
 export function isSecretSetting(path: string): boolean {

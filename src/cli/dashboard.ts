@@ -40,7 +40,7 @@ function linkOf({ origin, address, secret }: NewKey): string {
 
 function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey): string[] {
   const right = role === 'viewer' ? 'read for 30 days' : 'read and act for 8 hours'
-  const use = `The link works once, within 10 minutes. Then that browser may ${right}.`
+  const use = `The link works once, within 10 minutes. Then that tab may ${right}.`
   if (address === undefined) return [use]
   const { port } = address
   const localPort = port < 1024 ? TUNNEL_PORT : port

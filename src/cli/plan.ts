@@ -143,7 +143,8 @@ async function printResult(result: ApplyReport, options: PlanOptions) {
   if (plan.services.length > 0)
     printMessage(printable(`services of this host: ${plan.services.join('; ')}`))
   if (receipt === undefined) {
-    if (hasBalancer(plan)) print('HAProxy already had this configuration; nothing was changed')
+    if (hasBalancer(plan) && plan.settings.length > 0) print('applied; HAProxy needed no change')
+    else if (hasBalancer(plan)) print('HAProxy already had this configuration; nothing was changed')
     else if (plan.services.length === 0) print('No service has changed')
     return
   }

@@ -1,6 +1,7 @@
 /** Picks the journal's records that a person wants to see on the dashboard. */
 import { columnsOf, type HistoryRecord, type SiteChange } from '../../api/index.ts'
 import type { JournalRecord } from '../../journal/index.ts'
+import { ON_HARM } from './on-harm.ts'
 
 export const CHANGE_KINDS = ['harm', 'command', 'agent', 'member'] as const
 const CHANGES_MIN = 5
@@ -21,11 +22,12 @@ export class Changes {
   add(record: JournalRecord): void {
     const change = this.#changeOf(record)
     if (change === undefined) return
+    // The end of a deploy replaces its start. Other outcomes are different changes.
     const earlier = this.#list.find(
-      ({ what, atMs }) => what === change.what && record.at - atMs < HOUR_MS,
+      ({ what, why, atMs }) =>
+        what === change.what && (why === change.why || why === 'begun') && record.at - atMs < HOUR_MS,
     )
     const others = this.#list.filter(one => one !== earlier)
-    // The end of a deploy replaces its start.
     const isEnd = earlier?.why === 'begun' && change.why !== 'begun'
     const times = (earlier?.times ?? 0) + (isEnd ? 0 : 1)
     this.#list = [{ ...change, atMs: record.at, times }, ...others].slice(0, CHANGES_MAX)
@@ -43,6 +45,10 @@ export class Changes {
 
   #changeOf(record: JournalRecord): Omit<Change, 'atMs'> | undefined {
     const { what, why, who, how } = columnsOf(record as unknown as HistoryRecord)
+    if (record.kind === 'command' && record.actor === ON_HARM)
+      return record.outcome === 'done'
+        ? undefined
+        : { what: 'on_harm could not send its message', why: how, who: '', isTrouble: true }
     if (record.kind === 'command') {
       const outcome = how === 'done' || how === '-' ? '' : how
       return { what, why: [why, outcome].filter(Boolean).join('; '), who, isTrouble: false }

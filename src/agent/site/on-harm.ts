@@ -22,7 +22,9 @@ const RUN_MS_MAX = 30_000
 /** A command that fails runs again after a minute, because the network may have been the trouble. */
 const RETRY_MS = 60_000
 const ATTEMPTS_MAX = 5
-const ACTOR = 'on_harm'
+/** The actor in the journal. */
+export const ON_HARM = 'on_harm'
+const ALL_IS_WELL: Verdict = { harm: 'none', trouble: 'All is well.', users: '', detail: '' }
 
 /** Runs the command `on_harm` when the harm has changed for 10 s. One command runs at a time. */
 export class OnHarm {
@@ -33,6 +35,7 @@ export class OnHarm {
   #change = { sign: 0, sinceMs: 0, lastMs: 0 }
   /** Defined while the last message has not arrived. */
   #retry: { readonly before: Harm; readonly attempt: number; readonly atMs: number } | undefined
+  #lastAllClear = ''
   #script: ReturnType<typeof runScript> | undefined
 
   constructor(deps: OnHarmDeps) {
@@ -41,8 +44,12 @@ export class OnHarm {
 
   /** Reads what the previous agent has told, so that the end of its trouble is told, too. */
   async load(): Promise<void> {
-    const { records } = await this.#deps.journal.read({ kinds: ['command'], subject: ACTOR, limit: 20 })
-    const last = records.findLast(one => one.kind === 'command' && one.actor === ACTOR)
+    const { records } = await this.#deps.journal.read({
+      kinds: ['command'],
+      subject: ON_HARM,
+      limit: 20,
+    })
+    const last = records.findLast(one => one.kind === 'command' && one.actor === ON_HARM)
     const told = last?.kind === 'command' ? last.why?.code : undefined
     if (told === 'reserve' || told === 'users') this.#told = told
   }
@@ -73,9 +80,12 @@ export class OnHarm {
     this.#told = harm
     this.#change = { sign: 0, sinceMs: 0, lastMs: 0 }
     const startedMs = clock.nowMs()
-    const problem = await this.#runScript(command, verdict, before)
+    // For ten minutes, the headline repeats what users have met. A later all-clear is not about that.
+    const isOldNews = harm === 'none' && attempt === 1 && verdict.trouble === this.#lastAllClear
+    if (harm === 'none') this.#lastAllClear = verdict.trouble
+    const problem = await this.#runScript(command, isOldNews ? ALL_IS_WELL : verdict, before)
     const tookMs = Math.round(clock.nowMs() - startedMs)
-    const entry = { actor: ACTOR, command: `harm: ${harm}`, tookMs, why: { code: harm } }
+    const entry = { actor: ON_HARM, command: `harm: ${harm}`, tookMs, why: { code: harm } }
     journal.append({ kind: 'command', ...entry, outcome: problem ?? 'done' })
     const willRetry = problem !== undefined && attempt < ATTEMPTS_MAX
     this.#retry = willRetry

@@ -24,6 +24,8 @@ type Phrase = readonly [verb: keyof typeof VERBS, rest: string, of?: string]
 
 /** Most applications are ready within this time. */
 const START_MS = 10_000
+/** A service that has been ready for this long does not keep crashing. */
+const STABLE_MS = 30_000
 
 const NOT_READY: Phrase = ['is', 'not ready']
 const SILENT: Phrase = ['does', 'not answer']
@@ -178,6 +180,8 @@ function phraseOf(finding: Finding): Phrase {
     return [verb, rest, isOwnCertificate(finding) ? 'The certificate' : 'The certificate for']
   }
   if (code === 'crashed' || code === 'crash-loop' || code === 'quarantined') {
+    if (code === 'crash-loop' && (service?.stateAgeMs ?? 0) >= STABLE_MS)
+      return ['is', 'up again after many crashes']
     if (service?.failureCode === 'out-of-memory') return ['ran', 'out of memory']
     if (service?.failureCode === 'ready-timeout') return ['does', 'not get ready']
     if (code === 'crashed' && (service?.restarts ?? 0) >= 2) return ['keeps', 'crashing']

@@ -115,7 +115,7 @@ function Present({ server, pool }: Subject) {
           command={`muster restart ${quoted(own.name)} --on ${quoted(node)}`}
           method="POST"
           path={pathOf('/v1/restart', { service: own.name, node })}
-          done="The restart has begun."
+          done="The restart is ordered. The last server of a pool may wait for another one."
         />
       )}
       <dl>
