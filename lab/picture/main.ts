@@ -47,7 +47,7 @@ await tier.signal((await servers[1]?.status())?.services[0]?.pid as number, 'TER
 await pause(CALM_MS / 3)
 
 const { link } = JSON.parse(await tier.ask(balancer, 'dashboard', '-o', 'json')) as { link: string }
-const page = await openPage(browser, link, { viewport: { width: 1360, height: 970 } })
+const page = await openPage(browser, link, { viewport: { width: 1360, height: 1000 } })
 await page.getByRole('heading', { name: 'web-2 keeps crashing.' }).waitFor()
 await page.locator('.lines').getByText('ECONNREFUSED').first().waitFor()
 const path = join(import.meta.dirname, '../../docs/dashboard.png')
