@@ -132,3 +132,16 @@ test('the advised command never has a name that a shell would run', () => {
   expect(nextStepOf(finding('slow', 'web-2')).command).toBe('muster why web-2')
   expect(nextStepOf(finding('slow', 'a;reboot')).command).toBe('muster doctor')
 })
+
+test('the headline says how long HAProxy was frozen, although each reading has waited for its timeout', () => {
+  const tracker = new HarmTracker()
+  const reading = { atMs: 0, site: { requests: 0, failed: 0, waiting: 0 }, pools: {} }
+  tracker.addSecond(0, reading, 0)
+  for (let atMs = 2_000; atMs <= 24_000; atMs += 2_000) tracker.addSecond(atMs, undefined, 0)
+  tracker.addSecond(25_000, reading, 0)
+  const own = tracker.judge({
+    ...{ atMs: 25_000, node: 'lb', troubles: [], emptyPools: [], waitingPools: [] },
+    ...{ hasUnheardBalancer: false, newFailures: 0 },
+  })
+  expect(verdictOf([{ ...own, balancer: 'lb' }]).trouble).toBe('No request got through for 25 s.')
+})

@@ -80,12 +80,17 @@ interface Incident {
 const PAUSE_MS_MAX = 2_000
 /** After this many readings without an answer, HAProxy counts as down. It may be frozen. */
 const MISSED_READINGS_MAX = 3
+/** A longer pause between two readings means that the clock was set, or that this agent has slept. */
+const READING_PAUSE_MS_MAX = 5_000
 
 /** Follows the incidents of one balancer from their start to ten minutes after their end. */
 export class HarmTracker {
   readonly traffic = new TrafficWatch()
   #isDown = false
   #missedReadings = 0
+  #readingAtMs: number | undefined
+  /** Time without an answer of HAProxy that is not in a tally yet. */
+  #missedMs = 0
   /** The newest is last. Only the last one can be without an end. */
   #incidents: Incident[] = []
 
@@ -108,6 +113,7 @@ export class HarmTracker {
     this.#missedReadings = reading === undefined ? this.#missedReadings + 1 : 0
     const wasDown = this.#isDown || this.#missedReadings >= MISSED_READINGS_MAX
     this.#isDown = wasDown && reading === undefined
+    const downSeconds = this.#countDownSeconds(atMs, wasDown)
     const hasOtherWarnings = reading !== undefined && this.traffic.add(reading, otherRate)
     const pools = Object.values(reading?.pools ?? {})
     const failed = sumOf(pools, 'failedCount')
@@ -116,7 +122,7 @@ export class HarmTracker {
     const { tally } = this.#openIncident(atMs)
     tally.failed += failed
     tally.waitedSeconds += Number(hasWaited)
-    tally.downSeconds += Number(wasDown)
+    tally.downSeconds += downSeconds
     tally.wasFelt = true
     return true
   }
@@ -140,6 +146,16 @@ export class HarmTracker {
     const { trouble, detail: why } = this.#describe(observed, incident)
     const detail = `${this.#isDown ? '' : shareText(this.traffic.failedShare())} ${why}`.trim()
     return { harm, effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
+  }
+
+  /** Counts time, not readings: with a frozen HAProxy, each reading waits for its timeout. */
+  #countDownSeconds(atMs: number, wasDown: boolean): number {
+    const pauseMs = atMs - (this.#readingAtMs ?? atMs)
+    this.#readingAtMs = atMs
+    this.#missedMs += Math.min(Math.max(1_000, pauseMs), READING_PAUSE_MS_MAX)
+    const seconds = wasDown ? Math.floor(this.#missedMs / 1_000) : 0
+    this.#missedMs = this.#missedReadings === 0 ? 0 : this.#missedMs - seconds * 1_000
+    return seconds
   }
 
   #openIncident(atMs: number): Incident {
