@@ -43,6 +43,16 @@ test('a short harm runs no command, and the next agent tells the end of a long o
   expect(await outcomes(2)).toEqual(['harm: users, done', 'harm: none, done'])
 })
 
+test('the next agent repeats a message that has not arrived', async () => {
+  const { start, stay, outcomes } = setUp('echo $HARM_BEFORE; exit 1')
+  const [first, next] = [start(), start()]
+  stay(first, 'users', 12)
+  await outcomes(1)
+  await next.load()
+  stay(next, 'users', 62)
+  expect(await outcomes(2)).toEqual(Array(2).fill('harm: users, exit status 1: "none"'))
+})
+
 test('a harm that comes back after short pauses runs the command', async () => {
   const { start, stay, outcomes } = setUp('true')
   const onHarm = start()

@@ -3,7 +3,7 @@ import { type Clock, type Log, messageOf } from '../../base/index.ts'
 import { runScript } from '../../handlers/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import { quoteLine } from '../sentences/to-sentence.ts'
-import { rankOf } from './harm.ts'
+import { HARMS, rankOf } from './harm.ts'
 
 interface OnHarmDeps {
   readonly clock: Clock
@@ -42,16 +42,21 @@ export class OnHarm {
     this.#deps = deps
   }
 
-  /** Reads what the previous agent has told, so that the end of its trouble is told, too. */
+  /** Goes on where the previous agent has ended: tells the end of its trouble, and repeats what has failed. */
   async load(): Promise<void> {
-    const { records } = await this.#deps.journal.read({
-      kinds: ['command'],
-      subject: ON_HARM,
-      limit: 20,
-    })
-    const last = records.findLast(one => one.kind === 'command' && one.actor === ON_HARM)
-    const told = last?.kind === 'command' ? last.why?.code : undefined
-    if (told === 'reserve' || told === 'users') this.#told = told
+    const { journal, clock } = this.#deps
+    const { records } = await journal.read({ kinds: ['command'], subject: ON_HARM, limit: 20 })
+    const runs = records.flatMap(one =>
+      one.kind === 'command' && one.actor === ON_HARM
+        ? { harm: HARMS.find(harm => harm === one.why?.code) ?? 'none', isDone: one.outcome === 'done' }
+        : [],
+    )
+    this.#told = runs.at(-1)?.harm ?? 'none'
+    const earlier = runs.findLastIndex(({ harm, isDone }) => isDone || harm !== this.#told)
+    const failures = runs.length - 1 - earlier
+    if (failures === 0 || failures >= ATTEMPTS_MAX) return
+    const before = runs[earlier]?.harm ?? 'none'
+    this.#retry = { before, attempt: failures + 1, atMs: clock.nowMs() + RETRY_MS }
   }
 
   /** Call this each second. */
