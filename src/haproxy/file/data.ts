@@ -122,7 +122,7 @@ function frontendData(name: string, frontend: FrontendSettings, config: Balancer
     bind: binds.join('\n    bind '),
     binds,
     pool: frontend.pool,
-    extra: extraLines(config.extra.frontends[name], `frontends.${name}`),
+    extra: extraLines(linesFor(config.extra.frontends, name), `frontends.${name}`),
     routes: frontend.routes.map(routeData),
     tls: frontend.tls !== null || binds.some(bind => / ssl( |$)/.test(bind)),
     redirectToHttps: frontend.redirect_to_https,
@@ -227,8 +227,13 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     /** Options for each `server` line: TLS, PROXY protocol. Empty, or begins with a space. */
     serverOptions: serverOptions(pool),
     serverTls: pool.server_tls !== null,
-    extra: extraLines(config.extra.pools[name], `pools.${name}`),
+    extra: extraLines(linesFor(config.extra.pools, name), `pools.${name}`),
   }
+}
+
+/** A pool or a frontend can have the name of a method, such as `constructor`. */
+function linesFor(byName: Readonly<Record<string, readonly string[]>>, name: string) {
+  return Object.hasOwn(byName, name) ? byName[name] : undefined
 }
 
 /** Adds the setting to each line as a comment. `checkConfig` finds it there. */

@@ -48,6 +48,13 @@ test('a member can announce a pool that has the name of a method', async () => {
   expect(strange).toBe(own)
 })
 
+test('a pool and a frontend can have the name of a method', async () => {
+  const frontends = { toString: { bind: ':80', pool: 'constructor' } }
+  const strange = { ...config, ...settingsOf({ frontends, pools: { constructor: {} } }) }
+  const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', strange)
+  expect(new Layout(strange, render, 4_096).renderFile([]).text).toContain('backend constructor')
+})
+
 test('the same servers in the same slots always give the same file, whatever files were made before', async () => {
   const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config)
   fc.assert(
