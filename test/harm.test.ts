@@ -1,7 +1,16 @@
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { eventually } from '../lab/tier/parts.ts'
-import { ask, linesOf, PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../lab/tier/tier.ts'
+import {
+  ask,
+  linesOf,
+  PATIENT_CHECK,
+  siteTemplate,
+  Tier,
+  type TierAgent,
+  untilReady,
+} from '../lab/tier/tier.ts'
 import { apiRequest } from '../src/api/index.ts'
 
 const harmOn = async ({ socket }: TierAgent) => (await apiRequest(socket, 'GET /v1/harm')).verdict
@@ -44,4 +53,25 @@ test('every host says the same about the users, and on_harm tells the start and 
     () => linesOf(told),
     lines => lines.at(-1) === 'users > none: All is well.',
   )
+})
+
+test("with an own template, a backend's requests count for its pool, and those of a statistics page do not count", async () => {
+  await using tier = await Tier.open()
+  const template = join(tier.directory, 'template')
+  const page = `listen page\n  bind ${tier.ip(1)}:9000\n  mode http\n  stats uri /stats\n`
+  writeFileSync(template, `${siteTemplate(tier).replaceAll('backend web', 'backend nodes')}\n${page}`)
+  const lb = tier.muster('lb', 1, { balancer: { template } })
+  await eventually(
+    () => harmOn(lb),
+    verdict => verdict !== undefined,
+  )
+
+  expect(await ask(`http://${tier.ip(1)}:9000/favicon.ico`)).toBe('status 503')
+  expect(await ask(`http://${tier.ip(1)}:8080/`)).toBe('status 503')
+
+  const { totals } = await eventually(
+    () => apiRequest(lb.socket, 'GET /v1/traffic'),
+    traffic => traffic.totals['web']?.failed === 1,
+  )
+  expect(totals).toEqual({ web: { requests: 1, failed: 1 } })
 })

@@ -18,6 +18,7 @@ import { type AccessLine, parseAccessLine } from './file/access-log.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import {
   expectedAnswer,
+  isStatisticsPage,
   logsToStdout,
   missingSettings,
   type MissingSetting,
@@ -320,6 +321,18 @@ export class Balancer implements AsyncDisposable {
   /** Returns the certificates that HAProxy has loaded. Undefined just after the start. */
   certificates(): AttachedFiles['certificates'] {
     return this.#parts.reconciler.files.certificates
+  }
+
+  /**
+   * Returns the name under which the requests of a backend count: its pool, or else its own name.
+   * @returns undefined for a statistics page, which answers a browser's `/favicon.ico` with 503
+   */
+  poolOfBackend(backend: string): string | undefined {
+    const { control, reconciler } = this.#parts
+    const name = poolOf(backend)
+    if (reconciler.layout.hasPool(name)) return name
+    const pool = reconciler.layout.staticServers()?.poolOf(backend)
+    return pool ?? (isStatisticsPage(control.loaded, backend) ? undefined : name)
   }
 
   /** Counts the requests that wait for a server of each pool now, and those that have ever waited. */

@@ -94,7 +94,11 @@ export class Balancing implements BalancerForDrains {
     this.countRequests = deps.countRequests
     this.serverStatistics = deps.serverStatistics
     this.drains = new BalancerDrains(this, deps)
-    this.traffic = new TrafficMeter({ ...deps, countWaiting: () => deps.balancer.countWaiting() })
+    this.traffic = new TrafficMeter({
+      ...deps,
+      countWaiting: () => deps.balancer.countWaiting(),
+      poolOfBackend: backend => deps.balancer.poolOfBackend(backend),
+    })
   }
 
   /**

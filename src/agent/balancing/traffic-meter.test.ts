@@ -22,6 +22,7 @@ async function totalsAfter(
     clock: new VirtualClock(),
     serverStatistics: async () => [],
     countWaiting: () => new Map(),
+    poolOfBackend: () => 'web',
     workerCounters: async () => {
       const { pid = 1, ...counters } = (answers.length > 1 ? answers.shift() : answers[0]) ?? {}
       return { pid, backends: [{ backend: 'web.unsafe', ...ZERO, ...counters }] }

@@ -6,7 +6,6 @@ import type {
   ServerStatistics,
   WorkerCounters,
 } from '../../haproxy/index.ts'
-import { poolOf } from '../../pool/index.ts'
 import { REQUESTS_MIN } from '../findings/rules.ts'
 
 interface MeterDeps {
@@ -14,6 +13,7 @@ interface MeterDeps {
   readonly workerCounters: () => Promise<WorkerCounters>
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly countWaiting: Balancer['countWaiting']
+  readonly poolOfBackend: Balancer['poolOfBackend']
 }
 
 interface Counts {
@@ -94,7 +94,7 @@ export class TrafficMeter {
    * @returns undefined for the first reading. @throws RuntimeSocketError
    */
   async read(): Promise<Reading | undefined> {
-    const { clock, countWaiting } = this.#deps
+    const { clock, countWaiting, poolOfBackend } = this.#deps
     const [before, waitingBefore] = [this.#worker, this.#waiting]
     const worker = { ...(await this.#readWorker()), atMs: clock.nowMs() }
     const waiting = countWaiting()
@@ -102,7 +102,7 @@ export class TrafficMeter {
     this.#waiting = waiting
     if (before === undefined) return undefined
     const seconds = Math.max(1, (worker.atMs - before.atMs) / 1_000)
-    const pools = [...groupBy(worker.backends, ({ backend }) => poolOf(backend))].map(
+    const pools = [...groupBy(worker.backends, ({ backend }) => poolOfBackend(backend) ?? backend)].map(
       ([pool, ofPool]) => {
         const counts = ofPool.map(one => countsSince(earlierOf(before, worker, one), one))
         const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
@@ -135,13 +135,16 @@ export class TrafficMeter {
 
   /** Reads the counters of all servers, which takes longer. @throws RuntimeSocketError */
   async readServers(): Promise<void> {
-    const { clock, serverStatistics } = this.#deps
+    const { clock, serverStatistics, poolOfBackend } = this.#deps
     const all = await serverStatistics()
     const nameOf = ({ backend, server }: ServerStatistics) => `${backend}/${server}`
     const [before, atMs] = [this.#statistics, clock.nowMs()]
     this.#statistics = { byName: new Map(all.map(one => [nameOf(one), one])), atMs }
     if (before === undefined) return
-    const groups = groupBy(all, ({ backend, address }) => `${poolOf(backend)} ${address}`)
+    const groups = groupBy(
+      all,
+      ({ backend, address }) => `${poolOfBackend(backend) ?? backend} ${address}`,
+    )
     const servers = [...groups].map(([key, group]): [string, ServerTraffic] => {
       const counts = group.map(one => serverCountsSince(before.byName.get(nameOf(one)), one))
       const figures = figuresOf(counts, (atMs - before.atMs) / 1_000, sumOf(counts, 'queued'))
@@ -161,9 +164,11 @@ export class TrafficMeter {
    * it can be wrong for a moment. A rise counts only after two more readings, and a fall never does.
    */
   async #readWorker(): Promise<WorkerCounters> {
+    const isForUsers = ({ backend }: BackendCounters) =>
+      backend !== DASHBOARD_BACKEND && this.#deps.poolOfBackend(backend) !== undefined
     for (let tries = 1; ; tries++) {
       const { pid, backends } = await this.#deps.workerCounters()
-      const worker = { pid, backends: backends.filter(({ backend }) => backend !== DASHBOARD_BACKEND) }
+      const worker = { pid, backends: backends.filter(isForUsers) }
       const before = (one: BackendCounters) => earlierOf(this.#worker, worker, one)?.unanswered ?? 0
       if (tries < 3 && worker.backends.some(one => one.unanswered > before(one))) continue
       const corrected = (one: BackendCounters) => ({

@@ -72,6 +72,17 @@ export function expectedAnswer(structure: Structure, pool: string): string | und
   return lines?.findLast(line => line.startsWith(EXPECT))?.slice(EXPECT.length)
 }
 
+/** Tells whether a backend has HAProxy's statistics page, and no server. */
+export function isStatisticsPage(structure: Structure, backend: string): boolean {
+  return structure.some(
+    ({ title, lines, servers }) =>
+      (title === `listen ${backend}` || title === `backend ${backend}`) &&
+      servers.length === 0 &&
+      lines.some(line => line.startsWith('stats ')) &&
+      !lines.some(line => line.startsWith('server')),
+  )
+}
+
 /** Tells whether HAProxy writes any log to its standard output, where the agent reads it. */
 export function logsToStdout(structure: Structure): boolean {
   return structure.some(({ lines }) => lines.some(line => line.startsWith('log stdout ')))

@@ -11,6 +11,8 @@ import type { Render } from '../file/template.ts'
 export class StaticServers {
   /** By pool: the static servers of each backend that lists the pool's members. */
   readonly #byPool = new Map<string, (readonly ServerLine[])[]>()
+  /** By backend: the pools whose members it lists. */
+  readonly #poolsByBackend = new Map<string, readonly string[]>()
   /** Such as `web/app-1`. */
   readonly keys = new Set<string>()
   /** Names that members' servers cannot have. */
@@ -22,16 +24,23 @@ export class StaticServers {
     const poolOn = ({ ip, name }: ServerLine) =>
       samples.find(sample => sample.ip === ip || sample.name === name)?.pool
     const isStatic = (line: ServerLine) => poolOn(line) === undefined
-    for (const { servers, conditionalServers } of parseStructure(text)) {
+    for (const { title, servers, conditionalServers } of parseStructure(text)) {
       const lines = [...servers, ...conditionalServers]
       for (const { key, name } of lines.filter(isStatic)) {
         this.keys.add(key)
         this.names.add(name)
       }
       const inBackend = servers.filter(isStatic) // HAProxy may skip those below an `.if`
-      for (const pool of new Set(lines.map(poolOn)))
-        if (pool !== undefined) this.#byPool.set(pool, [...(this.#byPool.get(pool) ?? []), inBackend])
+      const pools = [...new Set(lines.flatMap(line => poolOn(line) ?? []))]
+      for (const pool of pools) this.#byPool.set(pool, [...(this.#byPool.get(pool) ?? []), inBackend])
+      if (pools.length > 0) this.#poolsByBackend.set(title.split(' ')[1] ?? '', pools)
     }
+  }
+
+  /** Returns the pool whose members a backend lists. Undefined if there is none, or there are several. */
+  poolOf(backend: string): string | undefined {
+    const pools = this.#poolsByBackend.get(backend)
+    return pools?.length === 1 ? pools[0] : undefined
   }
 
   /** Returns the static servers beside the members of a pool, in its first backend. */
