@@ -168,7 +168,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
   },
   'ring split': {
     cause: ring => Promise.all([3, 4].map(host => ring.hosts.cutLink(host, ['gossip']))),
-    headline: /lb is cut off from other hosts\./,
+    headline: /lb is probably cut off from other hosts\./,
   },
   'this agent alone': {
     cause: ring => ring.hosts.cutLink(1, ['gossip']),

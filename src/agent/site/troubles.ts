@@ -174,7 +174,9 @@ function phraseOf(finding: Finding): Phrase {
   const { code, about } = finding
   const { service, warning, facts } = about
   if (code === 'partition')
-    return facts.cluster.alive <= 1 ? ['hears', 'no other host'] : ['is', 'cut off from other hosts']
+    return facts.cluster.alive <= 1
+      ? ['hears', 'no other host']
+      : ['is', 'probably cut off from other hosts']
   if (code === 'certificate') {
     const [verb, rest] = CERTIFICATE_PHRASES[warning?.code ?? ''] ?? ['is', 'not renewed']
     return [verb, rest, isOwnCertificate(finding) ? 'The certificate' : 'The certificate for']
