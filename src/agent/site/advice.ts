@@ -32,6 +32,7 @@ const CAUSES: Readonly<Partial<Record<Code, Sentence>>> = {
     '{facts.node} lost contact with {facts.cluster.failedTogether|host} at about the same time',
   disk: '{facts.node} cannot write files: {warning.message}',
   journal: '{facts.node} cannot write its journal: {facts.journalProblem}',
+  'haproxy-down': 'HAProxy is {facts.balancer.haproxy}, so nothing is known of its servers',
   'requests-fail': 'No cause is known',
   'requests-queue': 'All servers of pool {name} have reached their max_connections',
   'no-requests': 'No request arrives, after {warning.rate} a second before',

@@ -73,9 +73,12 @@ interface Incident {
   readonly tally: Tally
   /** The last known cause. `words` are in the past tense. */
   cause?: { readonly words: string; readonly detail: string }
+  /** The words of the cause at the time when requests failed last. */
+  failureCause?: string | undefined
   unservedPools: readonly string[]
 }
 
+const UNCOUNTED = 'The figures do not count the visits that browsers refuse.'
 /** An incident goes on after a pause of up to this time, because its last second is counted late. */
 const PAUSE_MS_MAX = 2_000
 /** After this many readings without an answer, HAProxy counts as down. It may be frozen. */
@@ -136,6 +139,10 @@ export class HarmTracker {
     if (cause !== undefined && (incident.cause === undefined || cause.finding.code !== 'errors'))
       incident.cause = { words: cause.pastWords, detail: causeOf(cause.finding) }
     if (this.#isDown) incident.cause = { words: `HAProxy on ${node} was down`, detail: '' }
+    if (this.traffic.failingPools().length > 0) {
+      const erring = troubles.find(({ finding }) => finding.code === 'errors')
+      incident.failureCause = erring?.pastWords ?? incident.cause?.words
+    }
     const unserved = [...incident.unservedPools, ...waitingPools, ...this.traffic.failingPools()]
     incident.unservedPools = emptyPools.filter(pool => unserved.includes(pool))
     const effect = this.#effectOf(observed, incident)
@@ -144,7 +151,9 @@ export class HarmTracker {
     const harm =
       USERS_EFFECTS.some(one => one === effect) || this.traffic.failsOften() ? 'users' : 'reserve'
     const { trouble, detail: why } = this.#describe(observed, incident)
-    const detail = `${this.#isDown ? '' : shareText(this.traffic.failedShare())} ${why}`.trim()
+    // While requests wait, the share of those that fail says too little.
+    const share = effect === 'failing' ? shareText(this.traffic.failedShare()) : ''
+    const detail = [share, why, effect === 'expired' && UNCOUNTED].filter(Boolean).join(' ')
     return { harm, effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
   }
 
@@ -179,7 +188,7 @@ export class HarmTracker {
     const tallies = shown.map(({ tally }) => tally)
     return {
       ...NO_HARM,
-      trouble: shown.findLast(({ cause }) => cause)?.cause?.words ?? '',
+      trouble: shown.map(one => one.failureCause ?? one.cause?.words).findLast(Boolean) ?? '',
       sinceMs: shown[0]?.sinceMs,
       untilMs: shown.at(-1)?.untilMs,
       failed: sumOf(tallies, 'failed'),

@@ -16,7 +16,7 @@ const NO_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
 
 /** The words in the balancer's box, for troubles of the balancer itself. */
 const OWN_PROBLEMS: Readonly<Partial<Record<Code, string>>> = {
-  partition: 'is cut off',
+  partition: 'does not hear agents',
   alone: 'is alone',
   disk: 'cannot write',
   journal: 'cannot write',
@@ -61,7 +61,8 @@ export function idOf(pool: string, { name, server, service, member }: Case): str
 
 function serverFor(pool: string, about: Case, canAskOthers: boolean): SiteServer {
   const { name, server, member, drain } = about
-  const findings = caseFindings(about)
+  // HAProxy's trouble is shown at the balancer, not at each server.
+  const findings = caseFindings(about).filter(({ code }) => code !== 'haproxy-down')
   const wrong = findings.find(({ severity }) => severity === 'wrong')
   const notable = wrong ?? findings.find(({ severity }) => severity === 'wished')
   const state = stateOf(about)
@@ -73,12 +74,17 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): SiteServer
     state: drain === undefined || state === 'ready' ? state : 'drained',
     needsLook: wrong !== undefined,
     note: wrong === undefined ? calmNote : noteOf(wrong),
-    sentence: notable && sentenceOf(notable),
+    sentence: notable && (notable.code === 'partition' ? unheardText(about) : sentenceOf(notable)),
     errorLine: wrong && about.service?.errorLine,
     isSlow: findings.some(({ code }) => code === 'slow') || undefined,
     isCutOff: wrong?.code === 'partition' || undefined,
     unreachable: whyUnreachable(about, canAskOthers),
   }
+}
+
+function unheardText({ name, facts, server }: Case): string {
+  const serves = server?.state === 'ready' ? ` ${name} still takes requests.` : ''
+  return `${facts.node} does not hear the agent of ${name}.${serves}`
 }
 
 function stateOf({ server, drain }: Case): SiteServer['state'] {

@@ -159,9 +159,9 @@ export function isStarting({ code, about }: Finding): boolean {
 
 /** Returns the words beside a server's name, such as `keeps crashing`. */
 export function noteOf(finding: Finding): string {
-  if (finding.code === 'partition') return 'its agent is not heard from here'
+  if (finding.code === 'partition') return 'agent not heard'
   const [verb, rest, of] = phraseOf(finding)
-  const subject = of === 'The agent of' ? 'its agent' : of === 'HAProxy on' ? 'HAProxy' : ''
+  const subject = of === 'The agent of' ? 'its agent' : ''
   return `${subject} ${verb} ${rest}`.trim()
 }
 

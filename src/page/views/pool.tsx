@@ -69,7 +69,7 @@ function Row({ server }: { server: SiteServer }) {
       <Mark shape={shapeOf(server)} />
       <b>{name}</b>
       <small class="note">{note || (state === 'ready' ? '' : state)}</small>
-      <Numbers ids={[id]} isSlow={isSlow} />
+      <Numbers ids={[id]} isSlow={isSlow} isExpected={state === 'ready' && note === ''} />
     </button>
   )
 }
@@ -106,9 +106,22 @@ function Dots({ servers }: { servers: readonly SiteServer[] }) {
 }
 
 /** Only this part of a row is drawn again each second. */
-function Numbers({ ids, isSlow }: { ids: readonly string[]; isSlow?: boolean | undefined }) {
+function Numbers({
+  ids,
+  isSlow,
+  isExpected,
+}: {
+  ids: readonly string[]
+  isSlow?: boolean | undefined
+  isExpected?: boolean
+}) {
   const figures = figuresOf(ids)
-  if (figures === undefined) return null
+  if (figures === undefined)
+    return isExpected ? (
+      <span class="numbers">
+        <small>not measured</small>
+      </span>
+    ) : null
   return (
     <span class="numbers">
       {figures.failed > 0 && <small class={badClass.value}>{amount(figures.failed)}/s fail</small>}

@@ -1,7 +1,7 @@
 /** Texts that break lines only at good places. */
 
 /** Matches a word with a hyphen, such as `web-1`, and a number with its unit, such as `2 s`. */
-const UNBROKEN = /(?<!\S)(\S{1,20}-\S{1,20}|\S{0,9}\d (?:ms|s|m|min|h|d)[.,;:)]*)(?!\S)/
+const UNBROKEN = /(?<!\S)(\S{1,20}-\S{1,20}|-\w{1,20}|\S{0,9}\d (?:ms|s|m|min|h|d)[.,;:)]*)(?!\S)/
 
 export function Text({ text }: { text: string }) {
   const parts = text.split(UNBROKEN) // every second part is a match

@@ -12,7 +12,7 @@ const SCALES = [
 ]
 const WHOLE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
 /** Of marks that are closer than this share of the track, only one is drawn. */
-const MARK_SHARE = 0.013
+const MARK_SHARE = innerWidth < 760 ? 0.06 : 0.013
 /** Samples that are further apart have a gap between them: no agent ran. */
 const GAP_MS = 30_000
 
