@@ -37,7 +37,7 @@ export async function pageTable(bench: Bench): Promise<void> {
   })
   await eventually(
     () => serving(chain.adminSocket),
-    servers => servers?.size === SERVERS,
+    servers => (servers?.size ?? 0) >= SERVERS,
   )
   const rates = { 'keep-alive': RATE }
   const load = startLoad({ url: chain.site, rates }, { clock: systemClock, random: systemRandom })

@@ -104,6 +104,7 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
   const last = await eventually(
     () => headlineOn(page),
     text => !isCountable || countIn(text) === failed,
+    100,
     10_000,
   )
   if (failed > 0) expect(last).not.toMatch(/not affected|All is well/)
@@ -150,6 +151,7 @@ full('the slider and muster history --at say what the page showed live', async (
     const inSlider = await eventually(
       () => headlineOn(page),
       text => showed.includes(text),
+      100,
       10_000,
     )
     const inHistory = await ring.tier.ask(ring.lb, 'history', '--at', new Date(atMs).toISOString())
