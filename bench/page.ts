@@ -1,12 +1,10 @@
 /** What the dashboard costs with 200 servers and 2,000 requests a second, beside HAProxy's statistics page. */
-import { readFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { startLoad } from '../lab/load/index.ts'
 import { type Browser, startBrowser, WIDE } from '../lab/tier/browser.ts'
-import { eventually } from '../lab/tier/parts.ts'
+import { eventually, Part } from '../lab/tier/parts.ts'
 import { apiRequest } from '../src/api/index.ts'
-import { systemClock, systemRandom } from '../src/base/index.ts'
 import type { Bench } from './bench.ts'
 import { Chain } from './chain.ts'
 import { serving } from './haproxy.ts'
@@ -15,10 +13,11 @@ import { processorMs } from './processor.ts'
 import { head, row } from './table.ts'
 
 const SERVERS = 200
-const RATE = 2_000
-const LOADS = 7
-const WARM_MS = 10_000
-const MEASURE_MS = 30_000
+/** Each connection pauses for 50 ms after an answer, which gives about 2,000 requests a second. */
+const CONNECTIONS = 125
+const LOADS = 5
+const WARM_MS = 5_000
+const MEASURE_MS = 20_000
 
 export async function pageTable(bench: Bench): Promise<void> {
   const directory = join(bench.directory, 'chain')
@@ -39,8 +38,9 @@ export async function pageTable(bench: Bench): Promise<void> {
     () => serving(chain.adminSocket),
     servers => (servers?.size ?? 0) >= SERVERS,
   )
-  const rates = { 'keep-alive': RATE }
-  const load = startLoad({ url: chain.site, rates }, { clock: systemClock, random: systemRandom })
+  const script = join(directory, 'pause.lua')
+  writeFileSync(script, 'function delay() return 50 end')
+  const load = new Part(['wrk', '-t1', `-c${CONNECTIONS}`, '-d5m', '-s', script, chain.site])
   await using browser = await startBrowser()
   const agentPid = chain.balancer.child.pid as number
 
@@ -50,11 +50,17 @@ export async function pageTable(bench: Bench): Promise<void> {
   })
   bench.note('the dashboard')
   const ours = await costOf(browser, `http://127.0.0.1:737/#code=${secret}`, '.dots button', agentPid)
+  const { traffic } = await apiRequest(join(directory, 'lb/a.sock'), 'GET /v1/site')
   bench.note("HAProxy's page")
   const theirs = await costOf(browser, `http://${chain.ip(1)}:1936/`, 'tr.backend', agentPid)
-  await load.stop()
+  await load.end('SIGKILL')
 
-  console.log(head(`a page, ${SERVERS} servers, ${load.stats().perSecond} requests/s`, 'HAProxy'))
+  console.log(
+    head(
+      `a page, ${SERVERS} servers, ${Math.round(traffic?.site.requests ?? 0)} requests/s`,
+      'HAProxy',
+    ),
+  )
   console.log(row(`first content, ms (n=${LOADS})`, ours.contentMs, theirs.contentMs))
   console.log(row('processor, browser, % of a core', [ours.browser], [theirs.browser], 1))
   console.log(row("processor, balancer's agent, % of a core", [ours.agent], [theirs.agent], 1))
