@@ -1,4 +1,4 @@
-/** What the dashboard costs with 200 servers and 2,000 requests a second, beside HAProxy's statistics page. */
+/** Measures the dashboard with 200 servers and 2,000 requests a second, beside HAProxy's statistics page. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-/** Who may read and act over the network. The tests share one ring, and run in this order. */
+/** Tests the rights to read and act over the network. The tests share one ring, and run in this order. */
 import { once } from 'node:events'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'

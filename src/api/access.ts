@@ -1,4 +1,4 @@
-/** Who may do what over the network. The unix socket needs no key: its mode is the right. */
+/** The rights of each role over the network. The unix socket needs no key: its file mode protects it. */
 import { isIP } from 'node:net'
 import type { Address } from '../base/index.ts'
 

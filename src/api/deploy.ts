@@ -16,7 +16,7 @@ export interface DeployProgress {
   readonly total: number
   /** The hosts that restart now, as a text for people. */
   readonly now: string
-  /** Who has stopped the deploy, perhaps on another balancer. */
+  /** The person who has stopped the deploy, perhaps on another balancer. */
   readonly stoppedBy?: string | undefined
   readonly end?: DeployEnd | undefined
 }

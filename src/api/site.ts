@@ -12,9 +12,9 @@ export type Harm = 'none' | 'reserve' | 'users'
 /** The headline of the site. */
 export interface Verdict {
   readonly harm: Harm
-  /** What is wrong, such as `web-2 keeps crashing.` Or `All is well.` */
+  /** The trouble, such as `web-2 keeps crashing.` Or `All is well.` */
   readonly trouble: string
-  /** What it means for users, such as `Users are not affected.` Can be empty if all is well. */
+  /** The effect on users, such as `Users are not affected.` Can be empty if all is well. */
   readonly users: string
   /** The cause as a quote, and what still works. */
   readonly detail: string
@@ -39,7 +39,7 @@ export interface SiteReport {
   /** Numbers of members that this node hears, and that it should hear. Both count this node. */
   readonly hears: { readonly alive: number; readonly all: number }
   readonly verdict: Verdict
-  /** What to do about the trouble of the headline. */
+  /** The next step for the trouble of the headline. */
   readonly next?: SiteStep | undefined
   /** The troubles that the headline does not name, each with its cause. The worst is first. At most 20. */
   readonly problems: readonly { readonly sentence: string; readonly server?: string | undefined }[]

@@ -12,7 +12,7 @@ const PATIENCE_MS = 500
 
 /** Tells the balancers how far a deploy is. A balancer that is old, dead or frozen fails nothing. */
 export class DeployReporter implements Disposable {
-  /** Who has stopped the deploy. */
+  /** The person who has stopped the deploy. */
   stoppedBy: string | undefined
   readonly #socket: string
   readonly #balancers: readonly string[]

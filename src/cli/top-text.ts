@@ -20,7 +20,7 @@ export interface Line {
   readonly style?: keyof typeof STYLES | undefined
 }
 
-/** As on the page: amber needs a look, and red means that users are affected. */
+/** The colours of the page: amber needs a look, and red means that users are affected. */
 const STYLES = { none: '1', reserve: '1;33', users: '1;97;41', look: '33', title: '1', faint: '2' }
 const MARKS = { ready: '●', draining: '◐', drained: '◐', out: '✕' }
 const BLANK: Line = { text: '' }

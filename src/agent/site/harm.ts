@@ -13,7 +13,7 @@ export const HARMS = ['none', 'reserve', 'users'] as const
 const USERS_EFFECTS = ['down', 'waiting', 'unserved', 'expired', 'silent'] as const
 /** `idle`: a pool is empty, but no request has come. `unsure`: another balancer is not heard. */
 const HARMLESS_EFFECTS = ['idle', 'unsure', 'slow', 'none'] as const
-/** What users meet now, the worst first. */
+/** The effects of a trouble on users. The worst is first. */
 export const EFFECTS = [
   ...USERS_EFFECTS,
   'failing',
@@ -23,7 +23,7 @@ export const EFFECTS = [
 ] as const
 export type Effect = (typeof EFFECTS)[number]
 
-/** What users have met during a trouble. */
+/** The effects on users during one incident, as numbers. */
 interface Tally {
   failed: number
   waitedSeconds: number
@@ -32,7 +32,7 @@ interface Tally {
   wasFelt: boolean
 }
 
-/** What one balancer says of its users. Without harm, it is about the troubles of the last ten minutes. */
+/** The harm on one balancer. With `none`, the other fields describe the last ten minutes. */
 export interface BalancerHarm extends Readonly<Tally> {
   readonly harm: Harm
   readonly effect: Effect
@@ -59,7 +59,7 @@ export interface Observed {
   readonly node: string
   readonly troubles: readonly Trouble[]
   readonly emptyPools: readonly string[]
-  /** Pools for whose first server requests wait at this moment. */
+  /** Pools in which requests wait now, because no server is up. */
   readonly waitingPools: readonly string[]
   readonly hasUnheardBalancer: boolean
   /** Requests that have failed since the last reading. */
@@ -92,7 +92,7 @@ export class HarmTracker {
   #isDown = false
   #missedReadings = 0
   #readingAtMs: number | undefined
-  /** Time without an answer of HAProxy that is not in a tally yet. */
+  /** HAProxy has not answered for this time. No tally has counted it yet. */
   #missedMs = 0
   /** The newest is last. Only the last one can be without an end. */
   #incidents: Incident[] = []
@@ -151,7 +151,7 @@ export class HarmTracker {
     const harm =
       USERS_EFFECTS.some(one => one === effect) || this.traffic.failsOften() ? 'users' : 'reserve'
     const { trouble, detail: why } = this.#describe(observed, incident)
-    // While requests wait, the share of those that fail says too little.
+    // Waiting requests have not failed yet, so the share would look too small.
     const share = effect === 'failing' ? shareText(this.traffic.failedShare()) : ''
     const detail = [share, why, effect === 'expired' && UNCOUNTED].filter(Boolean).join(' ')
     return { harm, effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
@@ -178,7 +178,7 @@ export class HarmTracker {
     return incident
   }
 
-  /** Ends the last incident, and sums up those that users have felt. Without any, names the last cause. */
+  /** Ends the last incident. Sums up the incidents that affected users, or else names the last cause. */
   #afterIncidents(atMs: number): BalancerHarm {
     const last = this.#incidents.at(-1)
     if (last !== undefined) last.untilMs ??= atMs

@@ -107,7 +107,7 @@ export function serverOf({ about }: Finding): string | undefined {
   return pool === undefined ? undefined : idOf(pool, subject)
 }
 
-/** Says who takes the requests of a server that is out. */
+/** Names the servers that take the requests of a server that is out. */
 export function whoCarries(pools: readonly SitePool[], id: string | undefined): string {
   const servers = pools.find(pool =>
     pool.servers.some(one => one.id === id && one.state !== 'ready'),

@@ -52,10 +52,10 @@ export interface SiteDeps {
 
 /** Changes often come together. This pause makes one pass of them. */
 const PASS_PAUSE_MS = 50
-/** Work for all servers is done each second for up to this many servers, and less often for more. */
+/** Up to this many servers are read each second. Larger sites are read less often. */
 const SERVERS_PER_SECOND = 40
 const QUIET_PASS_SECONDS = 10
-/** How old the answer of an agent with a trouble may be, with and without an open page. */
+/** An agent with a trouble is asked again after this time. `watched`: a page is open. */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 /** `muster top` does not keep a stream open. After its request, the site counts as watched for this long. */
 const WATCHED_MS = 3_000
@@ -86,7 +86,7 @@ export class Site implements SiteBackend {
   readonly #jobs = new JobQueue()
   #passes: Promise<void> | undefined
   #isPassRequested = false
-  /** Defined from the start of the agent's end. */
+  /** Defined as soon as the agent begins to stop. */
   #bye: SiteEvent | undefined
 
   constructor(deps: SiteDeps) {
@@ -267,7 +267,7 @@ export class Site implements SiteBackend {
     const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
     const findings = findingsOf(facts)
     const troubles = troublesOf(findings)
-    // The headline must not say that users are not affected until the next reading shows that they are.
+    // Count failures now. Otherwise the headline could say "not affected" until the next reading.
     const mayHaveFailures = troubles.length > 0 && !this.#tracker.isDown
     const newFailures = mayHaveFailures
       ? await balancing.traffic.countNewFailures().catch(ignoreHaproxyError)

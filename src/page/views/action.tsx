@@ -7,7 +7,7 @@ import { quoted, sentence } from '../words.ts'
 import { Command } from './text.tsx'
 
 interface Props extends SiteAction {
-  /** What to say after it has worked, if the page does not show that by itself. */
+  /** The message after a success. Needed only if the page does not show the result. */
   readonly done?: string
   /** If a guard refuses, the operator can give a reason and go on. */
   readonly canForce?: boolean

@@ -1,4 +1,4 @@
-/** What runs now, what has changed, and where each host name goes. */
+/** The lists of running jobs, of the last changes, and of the routes. */
 import { useSignal } from '@preact/signals'
 import type { SiteChange, SiteJob, SiteRoute } from '../../api/index.ts'
 import { badClass, isFound, past, shownMinuteMs, traffic, wantedMs } from '../state.ts'

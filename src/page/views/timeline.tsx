@@ -11,7 +11,7 @@ const SCALES = [
   { spanMs: 20 * MINUTE_MS, tickMs: 5 * MINUTE_MS },
 ]
 const WHOLE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
-/** Of marks that are closer than this share of the track, only one is drawn. */
+/** Only one mark is drawn within this share of the track. */
 const MARK_SHARE = innerWidth < 760 ? 0.06 : 0.013
 /** Samples that are further apart have a gap between them: no agent ran. */
 const GAP_MS = 30_000
