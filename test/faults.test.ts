@@ -54,6 +54,26 @@ test('a balancer that restarts without state and without a join list has its who
   expect(names).toContain(await ask(tier.site))
 })
 
+test('a server that has left returns to all balancers, also if it joins one that has forgotten it', async () => {
+  await using tier = await Tier.open()
+  const cluster = { join: [tier.gossip(1)] }
+  const first = tier.balancer()
+  const frontends = { http: { bind: `${tier.ip(4)}:8080`, pool: 'web' } }
+  const balancer = { stats: false, frontends, pools: { web: {} } }
+  const second = tier.muster('lb-2', 4, { cluster, balancer })
+  const backend = tier.backend('web-2', 2, { cluster })
+  await untilReady(second, ['web-2'])
+  await tier.signal('web-2', 'TERM')
+  await backend.part.exited
+  await tier.signal('lb', 'KILL')
+  await first.part.exited
+  const next = tier.startAgain('lb', 1)
+  tier.startAgain('web-2', 2)
+  const pools = () => Promise.all([next, second].map(readyIn))
+  const beforePushPullMs = 25_000 // the server's first one, after 30 to 60 s, would also repair it
+  await eventually(pools, ready => ready.join() === 'web-2,web-2', undefined, beforePushPullMs)
+})
+
 test('servers that start before any balancer wait for one', async () => {
   await using tier = await Tier.open()
   const backends = [2, 3].map(host => tier.backend(`web-${host}`, host))
@@ -203,7 +223,10 @@ test('after a crash of HAProxy, its access log goes on at the end', async () => 
     for (let number = 0; number < count; number++) await ask(new URL(path, tier.site).href)
   }
   await askAll('/before', 15)
-  await tier.signal((await lb.status()).balancer?.haproxy.pid as number, 'KILL')
+  const masterPid = async () => (await lb.status()).balancer?.haproxy.pid
+  const killed = (await masterPid()) as number
+  await tier.signal(killed, 'KILL')
+  await eventually(masterPid, pid => pid !== undefined && pid !== killed) // the old worker answers a moment longer
   await eventually(
     () => ask(tier.site).catch(() => ''),
     answer => answer === 'web-2',

@@ -332,8 +332,20 @@ export class Swim {
     const to = replyAddress(ping, from)
     const payload = this.#delegate.ackPayload()
     this.#sender.sendWithGossip(to, prober, { type: 'ack', seqNo: ping.seqNo, payload })
-    if (prober === undefined && ping.sourceNode !== undefined)
-      this.#askForMembers(ping.sourceNode, to, atMs)
+    if (ping.sourceNode === undefined) return
+    if (prober === undefined) this.#askForMembers(ping.sourceNode, to, atMs)
+    else if (!isUp(prober)) this.#askToRefute(prober)
+  }
+
+  /**
+   * Tells a member that this node counts it as dead or left. The member has probably restarted
+   * with a lower incarnation, so its alive messages look old until it refutes. Go's memberlist
+   * waits for the member's next push/pull, for up to a minute.
+   */
+  #askToRefute(member: Member): void {
+    const { name: node, incarnation, state } = member
+    const from = state === 'left' ? node : this.local.name
+    this.#sender.sendWithoutGossip(member, [{ type: 'dead', incarnation, node, from }])
   }
 
   /**
