@@ -41,6 +41,8 @@ test("a host tells another one what a service's children use, and from which rel
     ({ services: [one] }) => Number(one?.memoryBytes) > 1e8 && Number(one?.cpu) > 0,
   )
   expect(services).toMatchObject([{ name: 'app', version: running }])
+  expect(services[0]?.startedAtMs).toBeGreaterThan(Date.now() - performance.now())
+  expect(services[0]?.startedAtMs).toBeLessThan(Date.now())
   expect(services[0]?.memoryBytes).toBeLessThan(memory.usedBytes)
   expect(Math.min(cpu, disk.freeBytes, Number(services[0]?.diskFreeBytes))).toBeGreaterThan(0)
 })

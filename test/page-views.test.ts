@@ -99,6 +99,7 @@ test('an operator finds a server, and drains it against a guard, with the keyboa
   await page.keyboard.type('/b-3\n')
   await button(page, 'Restart').waitFor()
   expect(await focusOn(page)).toBe('Server web-3')
+  await page.locator('.lines', { hasText: /5432\s+started again at/ }).waitFor()
   while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
   for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
   await page

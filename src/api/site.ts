@@ -202,7 +202,9 @@ export interface HostReport {
     readonly port?: number | undefined
     /** The image with its tag, or the folder from which the process runs. */
     readonly version?: string | undefined
-    /** 1 is one whole core. Absent while the service has no process. */
+    /** By the clock of that host. This field and the next three are absent while the service has no process. */
+    readonly startedAtMs?: number | undefined
+    /** 1 is one whole core. */
     readonly cpu?: number | undefined
     readonly memoryBytes?: number | undefined
     /** Free space on the disk of its directory. */

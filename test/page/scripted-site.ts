@@ -12,7 +12,15 @@ const HOST: HostReport = {
   memory: { usedBytes: 3e9, totalBytes: 8e9 },
   disk: { freeBytes: 4e10, totalBytes: 8e10 },
   services: [
-    { name: 'app', pool: 'web', port: 3000, version: 'shop:2.4.0', cpu: 0.12, memoryBytes: 9e7 },
+    {
+      name: 'app',
+      pool: 'web',
+      port: 3000,
+      version: 'shop:2.4.0',
+      startedAtMs: NOW_MS - 4_000,
+      cpu: 0.12,
+      memoryBytes: 9e7,
+    },
   ],
 }
 
@@ -99,7 +107,10 @@ export class ScriptedSite implements AsyncDisposable {
         return json(HOST)
       case '/v1/logs': {
         const last = this.#site === SITES.bad ? BAD_TEXT : 'Error: connect ECONNREFUSED 10.0.0.31:5432'
-        const lines = ['listening on 3000', last].map(line => ({ line }))
+        const lines = ['listening on 3000', last].map(line => ({
+          line,
+          at: new Date(NOW_MS - 5_000).toISOString(),
+        }))
         return query.has('after') ? undefined : json({ lines, next: '1', more: false })
       }
       default:

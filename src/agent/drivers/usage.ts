@@ -1,7 +1,7 @@
 /** Reads what this host and its processes use, from /proc and /sys. See proc(5) and cgroups(7). */
 import { readFileSync, readlinkSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
-import { cpus, freemem, totalmem } from 'node:os'
+import { cpus, freemem, totalmem, uptime } from 'node:os'
 import { setImmediate } from 'node:timers/promises'
 import type { HostReport } from '../../api/index.ts'
 import { processIds } from '../../base/index.ts'
@@ -10,6 +10,8 @@ export interface ProcessUsage {
   readonly pid: number
   readonly parent: number
   readonly session: number
+  /** Unix time. */
+  readonly startedAtMs: number
   /** Processor time since its start. It includes that of children that have ended. */
   readonly cpuMs: number
   /** Empty unless it was asked for. The cgroup of a container has the container's id in its name. */
@@ -25,6 +27,7 @@ const OWN_CGROUP = '/sys/fs/cgroup'
 
 export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]> {
   const processes: ProcessUsage[] = []
+  const bootMs = Date.now() - uptime() * 1_000
   for (const [index, pid] of processIds().entries()) {
     if (index % PROCESSES_AT_ONCE === 0) await setImmediate()
     const text = readText(`/proc/${pid}/stat`)
@@ -34,7 +37,8 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
     const field = (number: number) => Number(fields[number - 3])
     const cpuMs = (field(14) + field(15) + field(16) + field(17)) * TICK_MS
     const cgroup = withCgroup ? readText(`/proc/${pid}/cgroup`) : ''
-    processes.push({ pid, parent: field(4), session: field(6), cpuMs, cgroup })
+    const startedAtMs = Math.round(bootMs + field(22) * TICK_MS)
+    processes.push({ pid, parent: field(4), session: field(6), startedAtMs, cpuMs, cgroup })
   }
   return processes
 }

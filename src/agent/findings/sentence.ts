@@ -31,6 +31,7 @@ const COMPUTED_FIELDS: Readonly<Record<string, (c: Case) => unknown>> = {
   trafficText: c => fillTemplate('{name}[ {trafficState}]', path => fieldOf(c, path)),
   servicePhrase: ({ name, service }) =>
     service?.name === name ? 'the service' : `its service ${service?.name}`,
+  earlierRestarts: ({ service }) => service?.restarts || undefined,
   notReadyReason: ({ service }) => {
     const { request, problem, failure } = service?.probe ?? {}
     if (problem === undefined) return service?.reason

@@ -82,7 +82,7 @@ export const FINDINGS = {
     '{trafficText}: {servicePhrase} was given up after {service.restarts|restart}[: {service.reason}][; its last output: {service.lastLine|quoted}]',
   crashed: [
     '{trafficText}: {servicePhrase} ended: {service.failure}; it was started again {service.stateAgeMs} ago and is not ready yet ({service.restarts|restart} so far)',
-    '{trafficText}: {servicePhrase} ended {service.stateAgeMs} ago[: {service.reason}]; it is started again ({service.restarts|restart} so far)[; its last output: {service.lastLine|quoted}]',
+    '{trafficText}: {servicePhrase} ended {service.stateAgeMs} ago[: {service.reason}]; it is started again[ ({earlierRestarts|restart} so far)][; its last output: {service.lastLine|quoted}]',
   ],
   'crash-loop': RESTARTED,
   'not-ready':

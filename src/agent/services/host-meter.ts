@@ -101,6 +101,7 @@ async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<S
   const usedMs = cpuMsOf(processes) - cpuMsOf(processesOf(subject, before))
   return {
     ...known,
+    startedAtMs: Math.min(...processes.map(one => one.startedAtMs)),
     cpu: Math.max(0, usedMs / (now.atMs - before.atMs)),
     memoryBytes: memoryBytesOf(processes.map(({ pid }) => pid)),
     diskFreeBytes: (await readDisk(`/proc/${first.pid}/cwd`))?.freeBytes,

@@ -25,7 +25,7 @@ const CAUSES: Readonly<Partial<Record<Code, Sentence>>> = {
   unreachable: 'HAProxy gets no connection to {server.address}[: {server.check.words}]',
   failed: 'The agent of {name} is not heard, and its server gets no requests',
   'failed-served': 'The agent of {name} is not heard, but its server still takes requests',
-  errors: 'Requests to {name} fail, although its health check passes',
+  errors: 'The health check passes, but other requests fail',
   slow: '{name} answers much slower than the others, so it gets only {guard.share|share} of its normal traffic',
   drained: '{name} was drained by {drain.by}[: {drain.reason|quoted}]',
   partition:

@@ -122,7 +122,14 @@ function Present({ server, pool }: Subject) {
         <Traffic id={server.id} />
         {host && <Resources host={host} service={service} />}
       </dl>
-      {node && own && <Log node={node} service={own.name} errorLine={server.errorLine} />}
+      {node && own && (
+        <Log
+          node={node}
+          service={own.name}
+          startedAtMs={own.startedAtMs}
+          errorLine={server.errorLine}
+        />
+      )}
       {lack && <p class="hint">{sentence(server.member ? `No log and no restart: ${lack}` : lack)}</p>}
       {login.value?.role === 'viewer' && (
         <p class="hint">

@@ -6,8 +6,8 @@ import { amount, clock, duration } from '../words.ts'
 type Name = keyof Values
 
 const [WIDTH, HEIGHT] = [120, 28]
-/** The figures "before the trouble" are the mean of this time. */
-const BEFORE_MS = 30_000
+/** The figures "before the trouble" are the mean of this time. It ends early, because a slow server is found late. */
+const BEFORE_MS = { from: 90_000, to: 30_000 }
 
 export function Figures() {
   const { node, balancers = [] } = site.value ?? {}
@@ -78,7 +78,7 @@ function lastTimeOf(name: Name, unit: string): string {
 function usualOf(name: Name, unit: string, sinceMs = 0): string {
   const valuesOf = (points: typeof recent.value) => points.flatMap(one => one[name] ?? [])
   const before = valuesOf(
-    recent.value.filter(({ atMs }) => atMs < sinceMs && atMs > sinceMs - BEFORE_MS),
+    recent.value.filter(({ atMs }) => atMs > sinceMs - BEFORE_MS.from && atMs < sinceMs - BEFORE_MS.to),
   )
   if (before.length > 0) return `${amount(mean(before))}${unit} before the trouble`
   if (traffic.value === undefined) return 'not measured'

@@ -1,9 +1,9 @@
 /** The raw facts on a server's card: its log, and the evidence of `muster why`. */
 import { useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
-import type { LogPage, WhyEvidence, WhyFact, WhyReport } from '../../api/index.ts'
+import type { LogLineReport, LogPage, WhyEvidence, WhyFact, WhyReport } from '../../api/index.ts'
 import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
-import { duration, quoted } from '../words.ts'
+import { clock, duration, quoted } from '../words.ts'
 
 const LINES_MAX = 60
 const PAUSE_MS = 500
@@ -13,11 +13,13 @@ const QUOTE_CHARACTERS = 60
 interface Props {
   readonly node: string
   readonly service: string
+  /** The start of the process that runs now. */
+  readonly startedAtMs: number | undefined
   readonly errorLine: string | undefined
 }
 
-export function Log({ node, service, errorLine }: Props) {
-  const lines = useSignal<readonly string[] | undefined>(undefined)
+export function Log({ node, service, startedAtMs, errorLine }: Props) {
+  const lines = useSignal<readonly LogLineReport[] | undefined>(undefined)
   const problem = useSignal('')
   useEffect(() => {
     let after: string | undefined
@@ -26,7 +28,7 @@ export function Log({ node, service, errorLine }: Props) {
       try {
         const page = await ask<LogPage>(pathOf('/v1/logs', { node, service, ...from }), { signal })
         const kept = after === undefined ? [] : (lines.peek() ?? [])
-        lines.value = [...kept, ...page.lines.map(({ line }) => line)].slice(-LINES_MAX)
+        lines.value = [...kept, ...page.lines].slice(-LINES_MAX)
         after = page.more ? undefined : page.next // skips ahead if the service writes faster
         problem.value = ''
       } catch (error) {
@@ -36,7 +38,13 @@ export function Log({ node, service, errorLine }: Props) {
   }, [node, service])
   const all = lines.value ?? []
   const quote = errorLine?.slice(0, QUOTE_CHARACTERS).trim()
-  const marked = quote ? all.findLastIndex(line => line.includes(quote)) : -1
+  const marked = quote ? all.findLastIndex(({ line }) => line.includes(quote)) : -1
+  const rows = all.map(({ line }, index) =>
+    index === marked ? <mark key="error">{line}</mark> : `${line}\n`,
+  )
+  const olderCount = all.filter(({ at }) => Date.parse(at) < (startedAtMs ?? 0)).length
+  if (startedAtMs !== undefined && olderCount > 0)
+    rows.splice(olderCount, 0, <b key="start">started again at {clock(startedAtMs)}</b>)
   const box = useRef<HTMLDivElement>(null)
   useLayoutEffect(() => {
     const mark = box.current?.querySelector('mark')
@@ -50,9 +58,7 @@ export function Log({ node, service, errorLine }: Props) {
         <div ref={box} tabIndex={0} role="group" aria-label="Log">
           <pre>
             {lines.value?.length === 0 && 'No output yet'}
-            {all.map((line, index) =>
-              index === marked ? <mark key="error">{line}</mark> : `${line}\n`,
-            )}
+            {rows}
           </pre>
         </div>
       </div>

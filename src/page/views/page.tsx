@@ -52,8 +52,11 @@ function WithoutKey() {
 function Top() {
   const { name = 'Muster', colour, node, hears } = site.value ?? liveSite.value ?? {}
   const isKnown = past.value ? site.value !== undefined : contact.value === 'live'
-  const isAll = hears?.alive === hears?.all
-  const hosts = isAll ? `all ${hears?.all}` : `${hears?.alive} of ${hears?.all}`
+  // A host counts as heard until gossip calls it failed. So "hears all hosts" could be untrue for some seconds.
+  const missing =
+    isKnown && hears && hears.alive < hears.all
+      ? `, which hears ${hears.alive} of ${hears.all} hosts`
+      : ''
   return (
     <header class="top">
       <svg class="flag" width="10" height="22" aria-hidden="true">
@@ -61,7 +64,7 @@ function Top() {
       </svg>
       <b>{name}</b>
       <small class="seen">
-        {hears && `Seen from ${node}${isKnown && hears.all > 1 ? `, which hears ${hosts} hosts` : ''}`}
+        {node && `Seen from ${node}${missing}`}
         {login.value?.role === 'viewer' && ' · read only'}
       </small>
       <Search />

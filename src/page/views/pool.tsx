@@ -1,5 +1,5 @@
 import type { Figures, SitePool, SiteServer } from '../../api/index.ts'
-import { badClass, isDown, isFound, search, traffic } from '../state.ts'
+import { badClass, isDown, isFound, sample, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
@@ -69,8 +69,23 @@ function Row({ server }: { server: SiteServer }) {
       <Mark shape={shapeOf(server)} />
       <b>{name}</b>
       <small class="note">{note || (state === 'ready' ? '' : state)}</small>
-      <Numbers ids={[id]} isSlow={isSlow} isExpected={state === 'ready' && note === ''} />
+      {state === 'ready' ? (
+        <Numbers ids={[id]} isSlow={isSlow} isExpected={note === ''} />
+      ) : (
+        <LastRequests id={id} />
+      )}
     </button>
+  )
+}
+
+/** A server that has just gone out of traffic was part of the last second. Without it, the rates would not add up. */
+function LastRequests({ id }: { id: string }) {
+  const requests = sample.value?.servers?.[id]?.requests
+  if (!requests || isDown.value) return null
+  return (
+    <span class="numbers">
+      <small>had {amount(requests)}/s</small>
+    </span>
   )
 }
 
