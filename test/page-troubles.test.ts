@@ -96,6 +96,7 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
   if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
   if (IS_FULL) await checkViews(page, name)
 
+  const confirmed = (await trouble.confirm?.(ring)) ?? ''
   await ring.load.stop()
   const failed = ring.failedCount()
   // Requests that never reach HAProxy cannot be counted. The headline says that none gets through.
@@ -111,7 +112,7 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
   if (!IS_FULL) return
   if (trouble.withinMs !== undefined) expect(namedMs).toBeLessThan(trouble.withinMs)
   console.log(
-    `${name}${trouble.withinMs ? ` (${namedMs} ms)` : ''}: "${headline}" At the end, with ${failed} failed: "${last}"`,
+    `${name}${trouble.withinMs ? ` (${namedMs} ms)` : ''}: "${headline}" At the end, with ${failed} failed: "${last}" ${confirmed}`,
   )
 })
 
@@ -160,6 +161,21 @@ full('the slider and muster history --at say what the page showed live', async (
     if (atMs === moments[2]) await checkViews(page, 'past')
     await page.getByText('Back to live').click()
   }
+})
+
+full('a wanted drain does not hide a trouble, and is not part of it', async () => {
+  await using ring = await Ring.open()
+  await using page = await ring.openPage(browser)
+  await ring.tier.ask(ring.lb, 'drain', 'web-1', '--reason', 'new kernel')
+  ring.setFault('web-3', 'check-fails')
+  await untilHeadline(page, /^web-3 fails the health check\. Users are not affected\.$/)
+  await page.getByText('web-1 is drained').waitFor()
+  if (PICTURES) await sleep(systemClock, SETTLE_MS)
+  await checkViews(page, 'drain and trouble')
+  ring.setFault('web-3', '')
+  await page.getByText('Earlier, web-3 failed the health check').waitFor()
+  await checkViews(page, 'drain and trouble over')
+  expect(ring.failedCount()).toBe(0)
 })
 
 full(

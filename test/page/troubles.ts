@@ -2,6 +2,9 @@
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { expect } from 'vitest'
+import { eventually } from '../../lab/tier/parts.ts'
+import { loadOn } from '../../lab/tier/tier.ts'
 import type { Harm } from '../../src/api/index.ts'
 import { type Ring, type RingOptions, type ServerName, SERVERS } from './ring.ts'
 
@@ -14,6 +17,8 @@ export interface Trouble extends RingOptions {
   readonly harm?: Harm
   /** The step that the page advises. */
   readonly next?: RegExp
+  /** Checks an effect on users that the ring's own load cannot see. @returns the result in words */
+  readonly confirm?: (ring: Ring) => Promise<string>
   /** True if the trouble ends by itself within seconds. */
   readonly isShort?: boolean
   /** The time until the headline names web-2. */
@@ -33,6 +38,23 @@ const startWith = (name: string) => async (ring: Ring) => {
 }
 const drain = (ring: Ring, server: string, ...flags: string[]) =>
   ring.tier.ask(ring.lb, 'drain', server, ...flags)
+
+/** All requests over HTTPS fail because of the certificate's date. A client that ignores it loses none. */
+async function confirmExpiry({ tier, hosts }: Ring): Promise<string> {
+  const statsOf = async (insecure: boolean) => {
+    await using load = loadOn(tier, { url: `https://${hosts.siteIp}:8443/`, insecure })
+    await eventually(
+      () => load.stats(),
+      ({ good, lost }) => good + lost >= 50,
+    )
+    return await load.stop()
+  }
+  const { good, lost, failures } = await statsOf(false)
+  expect(good).toBe(0)
+  for (const { what } of failures) expect(what).toMatch(/expired/i)
+  expect(await statsOf(true)).toMatchObject({ lost: 0, unknown: 0 })
+  return `All ${lost} requests over HTTPS failed: ${failures[0]?.what}.`
+}
 
 export const TROUBLES: Readonly<Record<string, Trouble>> = {
   'process killed': {
@@ -164,6 +186,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
       await tier.ask(lb, 'apply').catch(() => undefined) // it warns
     },
     headline: /Browsers refuse to connect\. The certificate old\.pem has expired\./,
+    confirm: confirmExpiry,
     harm: 'users',
   },
   'ring split': {
