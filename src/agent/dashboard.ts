@@ -152,8 +152,9 @@ export class Dashboard {
     if (host === undefined || this.#proxySocket === undefined) return undefined
     const settings = balancing.settings()
     const file = await readRegularFile(settings.config, HAPROXY_FILE_BYTES_MAX).catch(() => '')
-    const isServed = file.includes(this.#proxySocket) && file.includes('use_backend muster-dashboard')
-    const { dashboardOrigin } = await import('../haproxy/index.ts')
+    const { DASHBOARD_BACKEND, dashboardOrigin } = await import('../haproxy/index.ts')
+    const isServed =
+      file.includes(this.#proxySocket) && file.includes(`use_backend ${DASHBOARD_BACKEND}`)
     return isServed ? dashboardOrigin(host, settings) : undefined
   }
 

@@ -7,7 +7,7 @@ import {
   sleep,
   type Timer,
 } from '../base/index.ts'
-import { assertRunDir, type BalancerConfig } from './config/config.ts'
+import { assertRunDir, type BalancerConfig, DASHBOARD_BACKEND } from './config/config.ts'
 import type { AttachedFiles } from './apply/attached-files.ts'
 import type { DriftReport } from './apply/drift.ts'
 import { type Door, doorPools } from './drivers/door.ts'
@@ -325,14 +325,15 @@ export class Balancer implements AsyncDisposable {
 
   /**
    * Returns the name under which the requests of a backend count: its pool, or else its own name.
-   * @returns undefined for a statistics page, which answers a browser's `/favicon.ico` with 503
+   * @returns undefined for the dashboard, and for a statistics page, which answers a browser's `/favicon.ico` with 503
    */
   poolOfBackend(backend: string): string | undefined {
     const { control, reconciler } = this.#parts
     const name = poolOf(backend)
     if (reconciler.layout.hasPool(name)) return name
     const pool = reconciler.layout.staticServers()?.poolOf(backend)
-    return pool ?? (isStatisticsPage(control.loaded, backend) ? undefined : name)
+    if (pool !== undefined) return pool
+    return backend === DASHBOARD_BACKEND || isStatisticsPage(control.loaded, backend) ? undefined : name
   }
 
   /** Counts the requests that wait for a server of each pool now, and those that have ever waited. */

@@ -10,7 +10,13 @@ export {
   type BalancerStatus,
   type ServerStatus,
 } from './balancer.ts'
-export { type BalancerConfig, dashboardOrigin, dashboardPath, socketPaths } from './config/config.ts'
+export {
+  type BalancerConfig,
+  DASHBOARD_BACKEND,
+  dashboardOrigin,
+  dashboardPath,
+  socketPaths,
+} from './config/config.ts'
 export { SECTIONS } from './config/sections.ts'
 export type { BalancerSettings, FrontendSettings, PoolSettings } from './config/schema.ts'
 export {

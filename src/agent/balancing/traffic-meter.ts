@@ -52,7 +52,6 @@ const ANSWER_RATE_MIN = 10
 export const RECENT_READINGS = 10
 const SECONDS_KEPT = 600
 const TENS_KEPT = 360
-const DASHBOARD_BACKEND = 'muster-dashboard'
 
 /** Turns HAProxy's counters into figures for each second, and keeps those of the last hour. */
 export class TrafficMeter {
@@ -164,8 +163,7 @@ export class TrafficMeter {
    * it can be wrong for a moment. A rise counts only after two more readings, and a fall never does.
    */
   async #readWorker(): Promise<WorkerCounters> {
-    const isForUsers = ({ backend }: BackendCounters) =>
-      backend !== DASHBOARD_BACKEND && this.#deps.poolOfBackend(backend) !== undefined
+    const isForUsers = ({ backend }: BackendCounters) => this.#deps.poolOfBackend(backend) !== undefined
     for (let tries = 1; ; tries++) {
       const { pid, backends } = await this.#deps.workerCounters()
       const worker = { pid, backends: backends.filter(isForUsers) }

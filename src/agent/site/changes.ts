@@ -10,7 +10,7 @@ const HOUR_MS = 3_600_000
 /** Joins with at most this pause between them are one change. */
 const JOIN_PAUSE_MS = 60_000
 
-type Change = SiteChange & { readonly isJoin?: boolean }
+type Change = SiteChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
 
 /** The last changes of the site. A change that repeats is listed once, with its number. */
 export class Changes {
@@ -24,11 +24,11 @@ export class Changes {
     if (change === undefined) return
     // The end of a deploy replaces its start. Other outcomes are different changes.
     const earlier = this.#list.find(
-      ({ what, why, atMs }) =>
-        what === change.what && (why === change.why || why === 'begun') && record.at - atMs < HOUR_MS,
+      ({ what, why, atMs, isBegun }) =>
+        what === change.what && (why === change.why || isBegun) && record.at - atMs < HOUR_MS,
     )
     const others = this.#list.filter(one => one !== earlier)
-    const isEnd = earlier?.why === 'begun' && change.why !== 'begun'
+    const isEnd = earlier?.isBegun && !change.isBegun
     const times = (earlier?.times ?? 0) + (isEnd ? 0 : 1)
     this.#list = [{ ...change, atMs: record.at, times }, ...others].slice(0, CHANGES_MAX)
   }
@@ -51,7 +51,13 @@ export class Changes {
         : { what: 'on_harm could not send its message', why: how, who: '', isTrouble: true }
     if (record.kind === 'command') {
       const outcome = how === 'done' || how === '-' ? '' : how
-      return { what, why: [why, outcome].filter(Boolean).join('; '), who, isTrouble: false }
+      return {
+        what,
+        why: [why, outcome].filter(Boolean).join('; '),
+        who,
+        isTrouble: false,
+        isBegun: record.outcome === 'begun',
+      }
     }
     if (record.kind === 'agent' && record.event === 'started')
       return { what: `The agent of ${record.node} started`, why, who: '', isTrouble: false }
@@ -77,7 +83,7 @@ export class Changes {
 /** Makes `4 hosts joined` from a run of joins. @param changes the newest first */
 function mergeJoins(changes: readonly Change[]): SiteChange[] {
   const runs: { readonly newest: SiteChange; count: number }[] = []
-  for (const [index, { isJoin, ...change }] of changes.entries()) {
+  for (const [index, { isJoin, isBegun: _, ...change }] of changes.entries()) {
     const [run, later] = [runs.at(-1), changes[index - 1]]
     if (run && isJoin && later?.isJoin && later.atMs - change.atMs <= JOIN_PAUSE_MS) run.count++
     else runs.push({ newest: change, count: 1 })

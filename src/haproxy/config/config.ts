@@ -93,6 +93,9 @@ export function doorPath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: strin
   return isShort ? path : `${directory}/door.${fnv1a(pool).toString(36)}`
 }
 
+/** The backend for requests to `dashboard.host`. */
+export const DASHBOARD_BACKEND = 'muster-dashboard'
+
 /** The agent's socket for requests to `dashboard.host`. */
 export function dashboardPath(config: Pick<BalancerConfig, 'runDir'>): string {
   return `${workerSocketDirectory(config)}/dashboard.sock`

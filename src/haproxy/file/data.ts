@@ -5,6 +5,7 @@ import {
   bindsOf,
   chrootOf,
   crtOptions,
+  DASHBOARD_BACKEND,
   dashboardOrigin,
   dashboardPath,
   doorPath,
@@ -153,7 +154,7 @@ function dashboardData(config: BalancerConfig) {
   const host = config.dashboardHost
   if (host === undefined) return { rule: '', backend: '' }
   const lines = [
-    'backend muster-dashboard',
+    `backend ${DASHBOARD_BACKEND}`,
     'mode http',
     'timeout connect 1s',
     'timeout server 60s',
@@ -163,7 +164,7 @@ function dashboardData(config: BalancerConfig) {
     `server agent unix@${dashboardPath(config)} no-check`,
   ]
   return {
-    rule: `use_backend muster-dashboard if { req.hdr(host),host_only -i -m str ${host} }`,
+    rule: `use_backend ${DASHBOARD_BACKEND} if { req.hdr(host),host_only -i -m str ${host} }`,
     backend: lines.join('\n    '),
   }
 }
