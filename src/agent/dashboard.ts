@@ -51,7 +51,7 @@ export class Dashboard {
   readonly #api: KeyedApi
   readonly #record: (record: AuditRecord) => void
   /** Resolves to the error if the page's address could not be opened. */
-  #listening: Promise<Error | undefined> = Promise.resolve(new Error('not tried yet'))
+  #listenFailure: Promise<Error | undefined> = Promise.resolve(new Error('not tried yet'))
   #proxySocket: string | undefined
 
   private constructor(config: AgentConfig, deps: DashboardDeps) {
@@ -98,11 +98,11 @@ export class Dashboard {
         const { problems, ...places } = await this.#places(role, serf, balancing)
         const key = await keys.add(role, user)
         if (role !== 'operator') record(user, role === 'viewer' ? '--view' : '--metrics')
-        const host = { ip: serf.local().ip, isInContainer: isMainOfContainer() }
         return {
           ...key,
           ...places,
-          ...host,
+          ip: serf.local().ip,
+          isInContainer: isMainOfContainer(),
           problems: keys.isSaved ? problems : [...problems, NOT_SAVED],
         }
       },
@@ -158,7 +158,7 @@ export class Dashboard {
     return isServed ? dashboardOrigin(host, settings) : undefined
   }
 
-  /** Opens the page's address unless it is open. A taken port may be free by now. */
+  /** Opens the page's address unless it is open. A taken port may be free by now. @returns the failure */
   #listen(): Promise<Error | undefined> {
     const address = addressOf(this.#config)
     const open = () =>
@@ -167,8 +167,8 @@ export class Dashboard {
         () => undefined,
         (error: Error) => error,
       )
-    this.#listening = this.#listening.then(failure => failure && open())
-    return this.#listening
+    this.#listenFailure = this.#listenFailure.then(failure => failure && open())
+    return this.#listenFailure
   }
 }
 

@@ -51,6 +51,7 @@ interface ServerTraffic {
 const ANSWER_RATE_MIN = 10
 export const RECENT_READINGS = 10
 const SECONDS_KEPT = 600
+/** One hour, in steps of ten seconds. */
 const TENS_KEPT = 360
 
 /** Turns HAProxy's counters into figures for each second, and keeps those of the last hour. */
@@ -82,7 +83,7 @@ export class TrafficMeter {
     return server && isSlow ? { ...server.figures, answerMs: server.meanMs } : server?.figures
   }
 
-  /** Counts the requests of a server in the last 10 s. Of a quiet server, it counts its last 20. */
+  /** Counts the requests of a server in the last 10 s. For a quiet server, goes back until it has 20 requests. */
   lastRequestsOf(pool: string, address: string): Counts | undefined {
     const last = this.#servers.get(`${pool} ${address}`)?.last
     return last && { requests: sumOf(last, 'requests'), failed: sumOf(last, 'failed') }
@@ -94,7 +95,8 @@ export class TrafficMeter {
    */
   async read(): Promise<Reading | undefined> {
     const { clock, countWaiting, poolOfBackend } = this.#deps
-    const [before, waitingBefore] = [this.#worker, this.#waiting]
+    const before = this.#worker
+    const waitingBefore = this.#waiting
     const worker = { ...(await this.#readWorker()), atMs: clock.nowMs() }
     const waiting = countWaiting()
     this.#worker = worker
@@ -105,9 +107,10 @@ export class TrafficMeter {
       ([pool, ofPool]) => {
         const counts = ofPool.map(one => countsSince(earlierOf(before, worker, one), one))
         const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
-        const [queued, failedCount] = [sumOf(counts, 'queued'), sumOf(counts, 'failed')]
+        const queued = sumOf(counts, 'queued')
+        const failedCount = sumOf(counts, 'failed')
         const hasWaited = now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0)
-        const measured = figuresOf(counts, seconds, now + queued)
+        const measured = sumFigures(counts, seconds, now + queued)
         // While requests wait for the first server, nobody is answered, and HAProxy's mean is old.
         const figures = now > 0 ? { ...measured, answerMs: undefined } : measured
         const requestCount = sumOf(counts, 'requests')
@@ -115,7 +118,7 @@ export class TrafficMeter {
       },
     )
     const all = pools.map(([, figures]) => figures)
-    const site = figuresOf(all, 1, sumOf(all, 'waiting'))
+    const site = sumFigures(all, 1, sumOf(all, 'waiting'))
     const reading = { atMs: Math.round(clock.wallMs()), site, pools: Object.fromEntries(pools) }
     this.#keep(reading)
     return reading
@@ -137,7 +140,8 @@ export class TrafficMeter {
     const { clock, serverStatistics, poolOfBackend } = this.#deps
     const all = await serverStatistics()
     const nameOf = ({ backend, server }: ServerStatistics) => `${backend}/${server}`
-    const [before, atMs] = [this.#statistics, clock.nowMs()]
+    const before = this.#statistics
+    const atMs = clock.nowMs()
     this.#statistics = { byName: new Map(all.map(one => [nameOf(one), one])), atMs }
     if (before === undefined) return
     const groups = groupBy(
@@ -146,7 +150,7 @@ export class TrafficMeter {
     )
     const servers = [...groups].map(([key, group]): [string, ServerTraffic] => {
       const counts = group.map(one => serverCountsSince(before.byName.get(nameOf(one)), one))
-      const figures = figuresOf(counts, (atMs - before.atMs) / 1_000, sumOf(counts, 'queued'))
+      const figures = sumFigures(counts, (atMs - before.atMs) / 1_000, sumOf(counts, 'queued'))
       const newest = { requests: sumOf(counts, 'requests'), failed: sumOf(counts, 'failed'), atMs }
       const last = [newest, ...(this.#servers.get(key)?.last ?? [])].filter(one => one.requests > 0)
       const isNeeded = (one: (typeof last)[number], index: number) =>
@@ -183,7 +187,7 @@ export class TrafficMeter {
     if (seconds.push({ atMs, ...site }) > SECONDS_KEPT) seconds.shift()
     if (++this.#readingCount % 10 === 0) {
       const ten = seconds.slice(-10)
-      const figures = figuresOf(ten, 10, Math.max(...ten.map(({ waiting }) => waiting)))
+      const figures = sumFigures(ten, 10, Math.max(...ten.map(({ waiting }) => waiting)))
       if (hour.push({ atMs, ...figures }) > TENS_KEPT) hour.shift()
     }
     const withTotals = Object.entries(pools).map(([pool, { requestCount, failedCount }]) => {
@@ -220,7 +224,7 @@ function serverCountsSince(earlier: ServerStatistics | undefined, { traffic }: S
   return { requests: since('requests'), failed, queued: traffic.queued, answerMs: traffic.responseMs }
 }
 
-function figuresOf(
+function sumFigures(
   parts: readonly Omit<Figures, 'waiting'>[],
   seconds: number,
   waiting: number,

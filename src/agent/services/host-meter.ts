@@ -35,7 +35,7 @@ interface Sample {
 
 /** All who ask within this time get the same report, because one report reads all of /proc. */
 const SHARED_MS = 1_000
-/** The use of the processor is the difference of two samples. An older one does not tell about now. */
+/** The use of the processor is the difference of two samples. An older sample is not used. */
 const SAMPLE_AGE_MS_MAX = 15_000
 const SECOND_SAMPLE_MS = 300
 
@@ -53,7 +53,8 @@ export class HostMeter {
   report(): Promise<HostReport> {
     const { clock } = this.#deps
     if (this.#report !== undefined && clock.nowMs() < this.#sharedUntilMs) return this.#report
-    this.#sharedUntilMs = Number.POSITIVE_INFINITY // a disk that hangs blocks only one thread
+    // No second report starts before this one ends. So a disk that hangs blocks only one thread.
+    this.#sharedUntilMs = Number.POSITIVE_INFINITY
     this.#report = this.#measure().finally(() => {
       this.#sharedUntilMs = clock.nowMs() + SHARED_MS
     })

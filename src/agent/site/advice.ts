@@ -105,6 +105,7 @@ export function nextStepOf(finding: Finding): SiteStep {
   }
   return {
     advice: fillTemplate(advice, read),
+    // If a name is not safe for a shell, the command is `muster doctor`.
     command: command && fillTemplate([command, DOCTOR], readWord),
   }
 }
@@ -114,7 +115,7 @@ export function isOwnCertificate({ about: { warning } }: Finding): boolean {
   return warning !== undefined && 'also' in warning && warning.also?.code === 'certificate-own'
 }
 
-/** A pool is empty because of its servers. */
+/** For an empty pool, returns the finding of its worst server, because that is the cause. */
 function rootOf(finding: Finding): Finding {
   return (finding.code === 'pool-empty' && finding.about.worstFinding) || finding
 }

@@ -84,7 +84,8 @@ export class Changes {
 function mergeJoins(changes: readonly Change[]): SiteChange[] {
   const runs: { readonly newest: SiteChange; count: number }[] = []
   for (const [index, { isJoin, isBegun: _, ...change }] of changes.entries()) {
-    const [run, later] = [runs.at(-1), changes[index - 1]]
+    const run = runs.at(-1)
+    const later = changes[index - 1]
     if (run && isJoin && later?.isJoin && later.atMs - change.atMs <= JOIN_PAUSE_MS) run.count++
     else runs.push({ newest: change, count: 1 })
   }

@@ -75,6 +75,7 @@ interface Incident {
   cause?: { readonly words: string; readonly detail: string }
   /** The words of the cause at the time when requests failed last. */
   failureCause?: string | undefined
+  /** Empty pools whose requests have waited or failed. */
   unservedPools: readonly string[]
 }
 
@@ -117,11 +118,11 @@ export class HarmTracker {
     const wasDown = this.#isDown || this.#missedReadings >= MISSED_READINGS_MAX
     this.#isDown = wasDown && reading === undefined
     const downSeconds = this.#countDownSeconds(atMs, wasDown)
-    const hasOtherWarnings = reading !== undefined && this.traffic.add(reading, otherRate)
+    const haveWarningsChanged = reading !== undefined && this.traffic.add(reading, otherRate)
     const pools = Object.values(reading?.pools ?? {})
     const failed = sumOf(pools, 'failedCount')
     const hasWaited = pools.some(pool => pool.hasWaited)
-    if (failed === 0 && !hasWaited && !wasDown) return hasOtherWarnings
+    if (failed === 0 && !hasWaited && !wasDown) return haveWarningsChanged
     const { tally } = this.#openIncident(atMs)
     tally.failed += failed
     tally.waitedSeconds += Number(hasWaited)
@@ -135,7 +136,7 @@ export class HarmTracker {
     if (troubles.length === 0 && !this.#isDown) return this.#afterIncidents(atMs)
     const incident = this.#openIncident(atMs)
     const cause = troubles.find(({ isVague }) => !isVague)
-    // A server that crashes also has errors for some seconds.
+    // A server that crashes also has errors for some seconds. So errors never replace a known cause.
     if (cause !== undefined && (incident.cause === undefined || cause.finding.code !== 'errors'))
       incident.cause = { words: cause.pastWords, detail: causeOf(cause.finding) }
     if (this.#isDown) incident.cause = { words: `HAProxy on ${node} was down`, detail: '' }
@@ -150,10 +151,10 @@ export class HarmTracker {
     tally.wasFelt ||= !HARMLESS_EFFECTS.some(one => one === effect)
     const harm =
       USERS_EFFECTS.some(one => one === effect) || this.traffic.failsOften() ? 'users' : 'reserve'
-    const { trouble, detail: why } = this.#describe(observed, incident)
+    const { trouble, detail: causeText } = this.#describe(observed, incident)
     // Waiting requests have not failed yet, so the share would look too small.
     const share = effect === 'failing' ? shareText(this.traffic.failedShare()) : ''
-    const detail = [share, why, effect === 'expired' && UNCOUNTED].filter(Boolean).join(' ')
+    const detail = [share, causeText, effect === 'expired' && UNCOUNTED].filter(Boolean).join(' ')
     return { harm, effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
   }
 
@@ -233,6 +234,7 @@ export class HarmTracker {
   }
 }
 
+/** Returns 0 for `none`, 1 for `reserve` and 2 for `users`. */
 export function rankOf({ harm }: { readonly harm: Harm }): number {
   return HARMS.indexOf(harm)
 }

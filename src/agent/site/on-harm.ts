@@ -16,7 +16,7 @@ interface OnHarmDeps {
 
 /** A single failed request counts for 10 s. It must not wake anybody, so this is a little more. */
 const HOLD_MS = 10_500
-/** A server that keeps crashing is up for a moment each time. So short a pause does not end a harm. */
+/** A server that keeps crashing is up for a moment each time. A pause of up to this time does not end a harm. */
 const DIP_MS_MAX = 3_000
 const RUN_MS_MAX = 30_000
 /** A command that fails runs again after a minute, because the network may have been the trouble. */
@@ -31,7 +31,7 @@ export class OnHarm {
   readonly #deps: OnHarmDeps
   /** The harm that the command was told last. */
   #told: Harm = 'none'
-  /** Since when the harm is higher (1) or lower (-1) than `#told`, and when it was so last. */
+  /** `sign` is 1 if the harm is higher than `#told`, and -1 if it is lower. It was so from `sinceMs` to `lastMs`. */
   #change = { sign: 0, sinceMs: 0, lastMs: 0 }
   /** Defined while the last message has not arrived. */
   #retry: { readonly before: Harm; readonly attempt: number; readonly atMs: number } | undefined
@@ -52,6 +52,7 @@ export class OnHarm {
         : [],
     )
     this.#told = runs.at(-1)?.harm ?? 'none'
+    // All runs after this index have failed to tell the last harm.
     const earlier = runs.findLastIndex(({ harm, isDone }) => isDone || harm !== this.#told)
     const failures = runs.length - 1 - earlier
     if (failures === 0 || failures >= ATTEMPTS_MAX) return
@@ -90,8 +91,14 @@ export class OnHarm {
     if (harm === 'none') this.#lastAllClear = verdict.trouble
     const problem = await this.#runScript(command, isOldNews ? ALL_IS_WELL : verdict, before)
     const tookMs = Math.round(clock.nowMs() - startedMs)
-    const entry = { actor: ON_HARM, command: `harm: ${harm}`, tookMs, why: { code: harm } }
-    journal.append({ kind: 'command', ...entry, outcome: problem ?? 'done' })
+    journal.append({
+      kind: 'command',
+      actor: ON_HARM,
+      command: `harm: ${harm}`,
+      tookMs,
+      why: { code: harm },
+      outcome: problem ?? 'done',
+    })
     const willRetry = problem !== undefined && attempt < ATTEMPTS_MAX
     this.#retry = willRetry
       ? { before, attempt: attempt + 1, atMs: clock.nowMs() + RETRY_MS }
@@ -104,7 +111,8 @@ export class OnHarm {
   async #runScript(command: string, verdict: Verdict, before: Harm): Promise<string | undefined> {
     const { clock, node } = this.#deps
     const oneLine = (text: string) => text.replaceAll(/\p{C}/gu, ' ')
-    const [headline, detail] = [oneLine(headlineOf(verdict)), oneLine(verdict.detail)]
+    const headline = oneLine(headlineOf(verdict))
+    const detail = oneLine(verdict.detail)
     const env = {
       HARM: verdict.harm,
       HARM_BEFORE: before,

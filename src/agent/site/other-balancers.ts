@@ -46,7 +46,7 @@ const ANSWER_MS = 1_000
 /** A message can get lost. So it is repeated while there is harm, and counts only for some time. */
 const REPEAT_MS = 10_000
 const VALID_MS = 35_000
-/** The pause while somebody wants to see the rates. */
+/** The pause between two messages while the rates of the other balancers are needed. */
 const WATCHED_MS = 2_000
 const MESSAGE_BYTES_MAX = 800
 
@@ -88,7 +88,8 @@ export class OtherBalancers {
     const { serf, clock } = this.#deps
     const others = otherBalancers(serf)
     const key = JSON.stringify([others, { ...own, rate: 0, detail: '' }])
-    const pauseMs = needsRates ? WATCHED_MS : own.harm === 'none' ? Number.POSITIVE_INFINITY : REPEAT_MS
+    const repeatMs = own.harm === 'none' ? Number.POSITIVE_INFINITY : REPEAT_MS
+    const pauseMs = needsRates ? WATCHED_MS : repeatMs
     if (others.length === 0 || (key === this.#sent.key && clock.nowMs() - this.#sent.atMs < pauseMs))
       return
     this.#sent = { key, atMs: clock.nowMs() }
@@ -103,7 +104,7 @@ export class OtherBalancers {
   }
 }
 
-/** For a node that is not a balancer. @returns undefined if no balancer answers */
+/** Asks the balancers for the headline, on a node that is not a balancer. @returns undefined if no balancer answers */
 export async function askForVerdict(deps: Deps): Promise<Verdict | undefined> {
   const messages = balancersIn(deps.serf).length === 0 ? [] : await ask(deps, encodeJson([]))
   return messages.length === 0 ? undefined : verdictOf(messages)
@@ -118,7 +119,8 @@ async function ask({ serf, clock }: Deps, payload: Uint8Array): Promise<HarmMess
 
 function encode(message: HarmMessage, clock: Clock): Uint8Array {
   const payload = encodeJson(MESSAGE.write(flipTimes(message, clock)))
-  const isTooLong = payload.length > MESSAGE_BYTES_MAX && message.detail !== '' // it is not ASCII
+  // `MESSAGE` limits characters, but a character can have several bytes.
+  const isTooLong = payload.length > MESSAGE_BYTES_MAX && message.detail !== ''
   return isTooLong ? encode({ ...message, detail: '' }, clock) : payload
 }
 

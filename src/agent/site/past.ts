@@ -25,7 +25,7 @@ export class Past {
   readonly #verdicts = new Timeline<Verdict>(VERDICTS_MAX)
   readonly #reports = new Timeline<SiteReport>(ROWS_MAX)
   readonly #traffic = new Timeline<TrafficSample>(2 * ROWS_MAX)
-  #keys = { verdict: '', report: '' }
+  #lastJson = { verdict: '', report: '' }
   #trafficAtMs = 0
   #recorded: { readonly verdict: Verdict; readonly atMs: number } | undefined
 
@@ -40,9 +40,9 @@ export class Past {
     const verdict = JSON.stringify(site.verdict)
     const rows =
       site.pools.flatMap(pool => pool.servers).length + site.changes.length + site.routes.length
-    if (report !== this.#keys.report) this.#reports.add(atMs, site, rows)
-    if (verdict !== this.#keys.verdict) this.#verdicts.add(atMs, site.verdict)
-    this.#keys = { verdict, report }
+    if (report !== this.#lastJson.report) this.#reports.add(atMs, site, rows)
+    if (verdict !== this.#lastJson.verdict) this.#verdicts.add(atMs, site.verdict)
+    this.#lastJson = { verdict, report }
   }
 
   addTraffic(sample: TrafficSample): void {
@@ -69,7 +69,7 @@ export class Past {
     if (isDue) this.#write(verdict, atMs)
   }
 
-  /** Returns the headline of a time. Of the time before this agent's start, it knows only the notable ones. */
+  /** Returns the headline of a time. Older times come from the journal, which has only the notable headlines. */
   async verdictAt(atMs: number): Promise<Verdict | undefined> {
     const known = this.#verdicts.at(atMs)
     if (known !== undefined) return known
@@ -103,8 +103,15 @@ export class Past {
       servers: (byPool.get(name) ?? []).map(toSiteServer),
     }))
     const changes = now.changes.filter(change => change.atMs <= atMs)
-    const unknown = { next: undefined, problems: [], jobs: [] }
-    return { ...now, ...unknown, balancers: [{ name: now.node }], pools, changes }
+    return {
+      ...now,
+      next: undefined,
+      problems: [],
+      jobs: [],
+      balancers: [{ name: now.node }],
+      pools,
+      changes,
+    }
   }
 }
 

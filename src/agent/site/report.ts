@@ -12,7 +12,7 @@ import { joinNames } from '../sentences/to-sentence.ts'
 import type { HarmMessage } from './other-balancers.ts'
 import { byName, isStarting, noteOf, type Trouble } from './troubles.ts'
 
-const NO_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
+const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
 
 /** The words in the balancer's box, for troubles of the balancer itself. */
 const OWN_PROBLEMS: Readonly<Partial<Record<Code, string>>> = {
@@ -35,9 +35,12 @@ export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: 
     const ofMembers = (byPool.get(pool) ?? []).map(({ one }) => serverFor(pool, one, canAskOthers))
     const ofTemplate = staticServers.map(
       ({ name, state, ...address }): SiteServer => ({
-        ...{ id: `${pool}/${name}`, name, address: formatAddress(address) },
+        id: `${pool}/${name}`,
+        name,
+        address: formatAddress(address),
         state: state === 'ready' ? 'ready' : 'out',
-        ...{ needsLook: state === 'down', note: state === 'ready' ? '' : `is ${state}` },
+        needsLook: state === 'down',
+        note: state === 'ready' ? '' : `is ${state}`,
         unreachable: 'The template lists this server. It has no agent.',
       }),
     )
@@ -49,29 +52,33 @@ export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: 
   })
 }
 
+/** True for a server that HAProxy should have: its service is not ready, and its member has not left. */
 function isMissing({ member, service }: Case): boolean {
   return member?.status !== 'left' && service?.state !== 'ready'
 }
 
-export function idOf(pool: string, { name, server, service, member }: Case): string {
+function idOf(pool: string, { name, server, service, member }: Case): string {
   const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
   const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
   return `${pool}/${member?.name ?? name}${port === undefined ? '' : `:${port}`}`
 }
 
 function serverFor(pool: string, about: Case, canAskOthers: boolean): SiteServer {
-  const { name, server, member, drain } = about
+  const { name, server, member } = about
   // HAProxy's trouble is shown at the balancer, not at each server.
   const findings = caseFindings(about).filter(({ code }) => code !== 'haproxy-down')
   const wrong = findings.find(({ severity }) => severity === 'wrong')
   const notable = wrong ?? findings.find(({ severity }) => severity === 'wished')
   const state = stateOf(about)
-  const left = server?.traffic?.sessions ?? 0
-  const calmNote =
-    state === 'ready' ? '' : `${state}${left > 0 ? `, ${formatCount(left, 'request')} left` : ''}`
+  const sessions = server?.traffic?.sessions ?? 0
+  const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
+  const calmNote = state === 'ready' ? '' : `${state}${left}`
   return {
-    ...{ id: idOf(pool, about), name, member: member?.name, address: server?.address },
-    state: drain === undefined || state === 'ready' ? state : 'drained',
+    id: idOf(pool, about),
+    name,
+    member: member?.name,
+    address: server?.address,
+    state,
     needsLook: wrong !== undefined,
     note: wrong === undefined ? calmNote : noteOf(wrong),
     sentence: notable && (notable.code === 'partition' ? unheardText(about) : sentenceOf(notable)),
@@ -97,7 +104,7 @@ function whyUnreachable({ member, facts }: Case, canAskOthers: boolean): string 
   if (member?.status !== 'alive') return 'Its agent does not answer.'
   if (member.endpoints.some(({ state }) => state === 'plain'))
     return 'It is a plain Serf member, without Muster.'
-  return canAskOthers || member.name === facts.node ? undefined : NO_KEY
+  return canAskOthers || member.name === facts.node ? undefined : NO_RING_KEY
 }
 
 /** Returns the `id` of the server that a finding is about. */
@@ -125,11 +132,11 @@ export function calmSummary(pools: readonly SitePool[]): string {
   const drained = [
     ...new Set(servers.filter(({ state }) => state === 'drained').map(({ name }) => name)),
   ]
-  const wanted =
+  const onPurpose =
     drained.length === 0
       ? ''
       : ` ${joinNames(drained)} ${drained.length === 1 ? 'is' : 'are'} drained on purpose.`
-  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${wanted}`
+  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${onPurpose}`
 }
 
 export function balancersFor(
@@ -173,18 +180,13 @@ export function routesFor(
     }
     const isRouted = (name: string) =>
       routes.some(({ host, path }) => path === null && host.includes(name))
-    const others =
-      pool == null ? [] : [...(tls?.hosts ?? []).filter(name => !isRouted(name)), undefined]
-    return [
-      ...routes.flatMap(({ host: hosts, path, pool }) =>
-        (hosts.length === 0 ? [undefined] : hosts).map(host => ({
-          host,
-          path: path ?? undefined,
-          pool,
-        })),
-      ),
-      ...others.map(host => ({ host, pool: pool as string })),
-    ].map(route => ({ ...route, certificateEndMs: endOf(route.host) }))
+    const listed = routes.flatMap(({ host: hosts, path, pool }) =>
+      (hosts.length === 0 ? [undefined] : hosts).map(host => ({ host, path: path ?? undefined, pool })),
+    )
+    // The frontend's own pool gets the names without a route. `undefined` stands for all other names.
+    const otherHosts = [...(tls?.hosts ?? []).filter(name => !isRouted(name)), undefined]
+    const others = pool == null ? [] : otherHosts.map(host => ({ host, pool }))
+    return [...listed, ...others].map(route => ({ ...route, certificateEndMs: endOf(route.host) }))
   })
   // HTTP and HTTPS share one row. It shows the certificate that ends first.
   const rows = groupBy(routes, ({ host, path, pool }: SiteRoute) => JSON.stringify([host, path, pool]))

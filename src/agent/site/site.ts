@@ -50,10 +50,11 @@ export interface SiteDeps {
   readonly deploys: () => readonly SiteJob[]
 }
 
-/** Changes often come together. This pause makes one pass of them. */
+/** Changes often come together. This pause makes one pass of them. Large sites pause up to 5 times as long. */
 const PASS_PAUSE_MS = 50
 /** Up to this many servers are read each second. Larger sites are read less often. */
 const SERVERS_PER_SECOND = 40
+/** The time between two passes while there is no harm, no job and no change. */
 const QUIET_PASS_SECONDS = 10
 /** An agent with a trouble is asked again after this time. `watched`: a page is open. */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
@@ -83,8 +84,8 @@ export class Site implements SiteBackend {
   /** Members with a server that fails its checks. */
   #downMembers = new Set<string>()
   /** Passes never overlap, so that an older one cannot overwrite a newer one. */
-  readonly #jobs = new JobQueue()
-  #passes: Promise<void> | undefined
+  readonly #passQueue = new JobQueue()
+  #passLoop: Promise<void> | undefined
   #isPassRequested = false
   /** Defined as soon as the agent begins to stop. */
   #bye: SiteEvent | undefined
@@ -126,7 +127,7 @@ export class Site implements SiteBackend {
     scope.run(signal => this.#everySecond(signal))
     scope.defer(async () => {
       this.end('stop')
-      await this.#passes
+      await this.#passLoop
     })
   }
 
@@ -146,7 +147,7 @@ export class Site implements SiteBackend {
 
   /** Looks again, so that the answer is as new as the findings of `muster status`. */
   async verdict(): Promise<Verdict> {
-    await this.#jobs.run(() => this.#pass())
+    await this.#passQueue.run(() => this.#pass())
     return this.#now().site.verdict
   }
 
@@ -178,7 +179,7 @@ export class Site implements SiteBackend {
 
   wake(): void {
     this.#isPassRequested = true
-    this.#passes ??= this.#runPasses()
+    this.#passLoop ??= this.#runPasses()
   }
 
   async #runPasses(): Promise<void> {
@@ -187,10 +188,10 @@ export class Site implements SiteBackend {
       await sleep(clock, PASS_PAUSE_MS * this.#secondsForAllServers())
       this.#isPassRequested = false
       if (this.#bye !== undefined) break
-      await this.#jobs.run(() => this.#pass()).catch(failure => this.#logFailure(failure))
+      await this.#passQueue.run(() => this.#pass()).catch(failure => this.#logFailure(failure))
       this.#askOthers()
     } while (this.#isPassRequested)
-    this.#passes = undefined
+    this.#passLoop = undefined
   }
 
   async #everySecond(signal: AbortSignal): Promise<void> {
@@ -202,16 +203,17 @@ export class Site implements SiteBackend {
   }
 
   async #tick(second: number): Promise<void> {
-    const { sources, balancing } = this.#deps
+    const { balancing } = this.#deps
     const reading = await balancing.traffic.read().catch(ignoreHaproxyError)
     const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
-    const matters = this.#tracker.addSecond(Math.round(sources.clock.wallMs()), reading, otherRate)
-    const hasServers = second % this.#secondsForAllServers() === 0
+    const mayChangeHeadline = this.#tracker.addSecond(this.#wallMs(), reading, otherRate)
+    const areServersDue = second % this.#secondsForAllServers() === 0
     const isQuiet = this.#own.harm === 'none' && this.#now().site.jobs.length === 0
-    if (matters || (isQuiet ? second % QUIET_PASS_SECONDS === 0 : hasServers)) this.wake()
-    if (hasServers && reading !== undefined)
+    const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : areServersDue
+    if (mayChangeHeadline || isPassDue) this.wake()
+    if (areServersDue && reading !== undefined)
       await balancing.traffic.readServers().catch(ignoreHaproxyError)
-    this.#sendTraffic(reading, hasServers)
+    this.#sendTraffic(reading, areServersDue)
     this.#askOthers()
     void this.#others.tell(
       this.#ownMessage(),
@@ -227,9 +229,9 @@ export class Site implements SiteBackend {
     )
   }
 
-  #sendTraffic(reading: Reading | undefined, hasServers: boolean): void {
-    const { sources, balancing } = this.#deps
-    const atMs = Math.round(sources.clock.wallMs())
+  #sendTraffic(reading: Reading | undefined, areServersDue: boolean): void {
+    const { balancing } = this.#deps
+    const atMs = this.#wallMs()
     const others = this.#others.messages(RATE_VALID_MS)
     const site = reading?.site ?? { requests: 0, failed: 0, waiting: 0 }
     const pools = Object.fromEntries(
@@ -249,7 +251,7 @@ export class Site implements SiteBackend {
     this.past.addTraffic(this.#sample)
     this.#listeners.notify({
       event: 'traffic',
-      data: hasServers ? this.#sample : { ...this.#sample, servers: undefined },
+      data: areServersDue ? this.#sample : { ...this.#sample, servers: undefined },
     })
   }
 
@@ -273,7 +275,7 @@ export class Site implements SiteBackend {
       ? await balancing.traffic.countNewFailures().catch(ignoreHaproxyError)
       : 0
     if (this.#bye !== undefined) return
-    const atMs = Math.round(sources.clock.wallMs())
+    const atMs = this.#wallMs()
     this.#own = this.#tracker.judge({
       atMs,
       node: facts.node,
@@ -290,6 +292,7 @@ export class Site implements SiteBackend {
     const down = findings.filter(({ about }) => about.server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))
     const site = this.#reportOf(facts, findings, troubles)
+    // Each normal start has vague troubles. They are recorded only if they last, or affect users.
     const isLasting = atMs - (this.#own.sinceMs ?? 0) >= NOTABLE_MS
     if (site.verdict.harm !== 'reserve' || troubles.some(one => !one.isVague))
       this.past.record(site.verdict, atMs)
@@ -318,14 +321,14 @@ export class Site implements SiteBackend {
         : (named[0]?.finding ?? findings.find(({ code }) => code === 'other-balancer'))
     const server = finding && report.serverOf(finding)
     const carried = finding?.code === 'pool-empty' ? '' : report.whoCarries(pools, server)
-    const more = verdict.harm === 'none' ? report.calmSummary(pools) : carried
+    const summary = verdict.harm === 'none' ? report.calmSummary(pools) : carried
     const problems = withoutEffects(troubles, isDown).filter(one => !named.includes(one))
     return {
       name: config().dashboard.name,
       colour: config().dashboard.colour,
       node,
       hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
-      verdict: { ...verdict, detail: `${verdict.detail} ${more}`.trim(), server },
+      verdict: { ...verdict, detail: `${verdict.detail} ${summary}`.trim(), server },
       next: finding === undefined || isStarting(finding) ? undefined : nextStepOf(finding),
       problems: problems.slice(0, PROBLEMS_MAX).map(({ words, finding }) => ({
         sentence: `${words}. ${causeOf(finding)}`,
@@ -342,7 +345,11 @@ export class Site implements SiteBackend {
 
   #now(): SiteMoment {
     const { site } = this.#moment as SiteMoment // `start` has made one
-    return { atMs: Math.round(this.#deps.sources.clock.wallMs()), site, traffic: this.#sample }
+    return { atMs: this.#wallMs(), site, traffic: this.#sample }
+  }
+
+  #wallMs(): number {
+    return Math.round(this.#deps.sources.clock.wallMs())
   }
 
   #ownMessage(): HarmMessage {
@@ -354,6 +361,7 @@ export class Site implements SiteBackend {
     return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
   }
 
+  /** Returns the time between two readings of the servers' counters: 1 to 5 s. */
   #secondsForAllServers(): number {
     const servers = this.#moment?.site.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
     return Math.min(5, Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND)))

@@ -1,6 +1,6 @@
 const HOUR_MS = 3_600_000
 
-/** Values of the last hour. Each one holds until the next. If there are too many, the oldest go. */
+/** Values of the last hour. Each one holds until the next. If their weights exceed the limit, the oldest go. */
 export class Timeline<T> {
   readonly #entries: { readonly atMs: number; readonly value: T; readonly weight: number }[] = []
   readonly #weightMax: number

@@ -19,8 +19,8 @@ const VERBS = {
   ran: ['ran'],
 } as const
 
-/** `of` stands before the name, such as `Pool`. */
-type Phrase = readonly [verb: keyof typeof VERBS, rest: string, of?: string]
+/** `prefix` stands before the name, such as `Pool`. */
+type Phrase = readonly [verb: keyof typeof VERBS, rest: string, prefix?: string]
 
 /** Most applications are ready within this time. */
 const START_MS = 10_000
@@ -86,18 +86,35 @@ const CERTIFICATE_PHRASES: Readonly<Record<string, Phrase>> = {
 
 /** These findings come first in a headline, because they explain the others or hurt users. */
 const FIRST: readonly Code[] = ['haproxy-down', 'partition', 'alone', 'pool-empty', 'no-requests']
-/** Other findings say the same. */
+/** These findings are left out, because other findings say the same. */
 const REPEATS: readonly Code[] = ['failed-members', 'mass-disappearance', 'other-balancer']
 /** These findings name no cause. Most of them are also part of each normal start. */
 const VAGUE: readonly Code[] = [
-  ...(['not-ready', 'withdrawn', 'entering', 'recovering', 'not-placed', 'unclaimed'] as const),
-  ...(['alone', 'pool-empty', 'pool-below-minimum', 'requests-fail'] as const),
+  'not-ready',
+  'withdrawn',
+  'entering',
+  'recovering',
+  'not-placed',
+  'unclaimed',
+  'alone',
+  'pool-empty',
+  'pool-below-minimum',
+  'requests-fail',
 ]
 
 /** These findings hold even if this node is cut off, or its HAProxy is down. */
 const INDEPENDENT: readonly Code[] = [
-  ...(['certificate', 'disk', 'journal', 'template', 'config-refused', 'config-invalid'] as const),
-  ...(['crashed', 'crash-loop', 'quarantined', 'frozen', 'wrong-port'] as const),
+  'certificate',
+  'disk',
+  'journal',
+  'template',
+  'config-refused',
+  'config-invalid',
+  'crashed',
+  'crash-loop',
+  'quarantined',
+  'frozen',
+  'wrong-port',
 ]
 
 /** Findings that have the same phrase. */
@@ -110,7 +127,7 @@ export interface Trouble {
   readonly finding: Finding
 }
 
-/** @returns the trouble for the headline first */
+/** Groups the findings that need a look. The trouble for the headline is first. */
 export function troublesOf(findings: readonly Finding[]): Trouble[] {
   const rankOf = ({ code }: Finding) => (FIRST.includes(code) ? FIRST.indexOf(code) : FIRST.length)
   const wrong = findings.filter(({ severity, code }) => severity === 'wrong' && !REPEATS.includes(code))
@@ -157,8 +174,8 @@ export function isStarting({ code, about }: Finding): boolean {
 /** Returns the words beside a server's name, such as `keeps crashing`. */
 export function noteOf(finding: Finding): string {
   if (finding.code === 'partition') return 'agent not heard'
-  const [verb, rest, of] = phraseOf(finding)
-  const subject = of === 'The agent of' ? 'its agent' : ''
+  const [verb, rest, prefix] = phraseOf(finding)
+  const subject = prefix === 'The agent of' ? 'its agent' : ''
   return `${subject} ${verb} ${rest}`.trim()
 }
 
@@ -207,14 +224,15 @@ function isAboutNode({ code }: Finding): boolean {
 }
 
 function wordsOf(
-  [verb, rest, of]: Phrase,
+  [verb, rest, prefix]: Phrase,
   names: readonly string[],
   tense: 'present' | 'past',
 ): string {
-  const isPlural = names.length > 1 && (of === undefined || of === 'Pool')
+  const isPlural = names.length > 1 && (prefix === undefined || prefix === 'Pool')
   const forms: readonly string[] = VERBS[verb]
   const form = forms[(tense === 'past' ? 2 : 0) + Number(isPlural)] ?? verb
-  const prefix = of === 'Pool' && isPlural ? 'Pools' : of
   const subject = names.length > 3 ? `${names[0]} and ${names.length - 1} more` : joinNames(names)
-  return [prefix, subject, form, rest].filter(Boolean).join(' ')
+  return [prefix === 'Pool' && isPlural ? 'Pools' : prefix, subject, form, rest]
+    .filter(Boolean)
+    .join(' ')
 }

@@ -8,7 +8,7 @@ export type NamedHarm = BalancerHarm & { readonly balancer: string }
 
 const NOT_AFFECTED = 'Users are not affected.'
 
-/** The sentence about users for each effect. `failing` and `none` have only the numbers. */
+/** The sentence about users for each effect. `usersText` makes the sentences for the other effects. */
 const EFFECT_SENTENCES: Readonly<Partial<Record<Effect, string>>> = {
   waiting: 'Users are waiting.',
   unserved: 'Users get no answer.',

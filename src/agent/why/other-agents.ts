@@ -15,10 +15,10 @@ export const ASK_ALL_MAX = 4
 const WELL_AGE_MS_MAX = 30_000
 
 interface Answer {
-  /** The state of the member at the time of the question, from `stateOf`. */
+  /** The state of the member at the time of the question, as `askChanged` writes it. */
   readonly state: string
   readonly atMs: number
-  /** If the agent did not answer, those of its last answer. */
+  /** If the agent did not answer, these are the services of its last answer. */
   readonly services: AgentFacts['services']
 }
 
@@ -50,7 +50,7 @@ export class OtherAgents {
     return this.#answers.get(member)?.services.some(one => !isWell(one)) ?? false
   }
 
-  /** Asks the members whose service is not ready for the reason. */
+  /** Asks each member with an unready service why the service is not ready. */
   async askUnready(): Promise<void> {
     const unready = this.#members().filter(member => unreadyPool({ member }) !== undefined)
     await this.#ask(unready, member => this.#answers.get(member.name)?.state ?? '')
@@ -78,7 +78,7 @@ export class OtherAgents {
     return due.length > 0
   }
 
-  /** Asks as many as fit into one query: first those with a trouble, the oldest answer first. */
+  /** Asks as many members as fit into one query. Unready members that were never asked are first, then the oldest answers. */
   async #ask(members: readonly SerfMember[], stateOf: (member: SerfMember) => string): Promise<void> {
     const atMs = this.#deps.clock.nowMs()
     const rankOf = (member: SerfMember) =>
