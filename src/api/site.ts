@@ -142,7 +142,7 @@ export interface SiteChange {
 }
 
 export interface Figures {
-  /** Requests that began, and requests that failed. Both for each second. */
+  /** All requests a second, and failed requests a second. */
   readonly requests: number
   readonly failed: number
   /** Number of requests that wait for a server. */

@@ -1,5 +1,5 @@
 import { chmod, rm } from 'node:fs/promises'
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { hostname } from 'node:os'
 import { type Address, type Clock, messageOf, Scope, type Timer } from '../../base/index.ts'
@@ -60,17 +60,17 @@ export class KeyedApi implements AsyncDisposable {
     this.#refusals[Symbol.dispose]()
   }
 
-  async #serve(where: Parameters<typeof listen>[1], names: readonly string[]): Promise<void> {
-    const server: Server = createServer(HTTP_LIMITS)
+  async #serve(where: Parameters<typeof listen>[1], hostNames: readonly string[]): Promise<void> {
+    const server = createServer(HTTP_LIMITS)
     server.on('connection', (socket: Socket) => this.#addStranger(socket))
     const closing = handleRequests(server, this.#deps.log, (request, response) =>
-      this.#answer(request, response, names),
+      this.#answer(request, response, hostNames),
     )
     await listen(server, where)
     this.#servers.use(closing)
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse, names: readonly string[]) {
+  async #answer(request: IncomingMessage, response: ServerResponse, hostNames: readonly string[]) {
     const { keys, backend } = this.#deps
     const { method = '', url = '', headers } = request
     const [path = '', search] = url.split('?', 2)
@@ -82,8 +82,8 @@ export class KeyedApi implements AsyncDisposable {
     else this.#removeStranger(request.socket)
 
     // Prometheus is no browser, and knows this host by any name.
-    if (key?.role !== 'metrics' && !isOwnHost(headers.host, names)) {
-      const advice = `use an address, or ${names.join(' or ')}`
+    if (key?.role !== 'metrics' && !isOwnHost(headers.host, hostNames)) {
+      const advice = `use an address, or ${hostNames.join(' or ')}`
       return this.#refuse(response, 403, `the Host header names another machine; ${advice}`)
     }
     // The page has no data, and a link to it may be on any site.
@@ -101,16 +101,17 @@ export class KeyedApi implements AsyncDisposable {
     const { log, record } = this.#deps
     const backend = this.#deps.backend()
     const actor = `${key.user}@${backend?.node ?? hostname()}, dashboard`
-    const command = commandOf(`${method} ${path}`, query)
-    const error = roleRefusal(key.role, `${method} ${path}`)
+    const endpoint = `${method} ${path}`
+    const command = commandOf(endpoint, query)
+    const error = roleRefusal(key.role, endpoint)
     if (error !== undefined) {
       if (command) this.#refusals.recordForbidden({ actor, command, outcome: `refused: ${error}` })
       return { status: 403, body: { error } }
     }
     query.set('user', actor)
     const answer = await respond(method, `${path}?${query.toString()}`, backend, log)
-    const isHere = (query.get('node') || backend?.node) === backend?.node
-    if (command && !(isHere && isRecordedByAgent(path, answer)))
+    const isForThisNode = (query.get('node') || backend?.node) === backend?.node
+    if (command && !(isForThisNode && isRecordedByAgent(path, answer)))
       record({ actor, command, outcome: outcomeOf(answer) })
     return answer
   }
@@ -140,8 +141,10 @@ export class KeyedApi implements AsyncDisposable {
 
   #addStranger(socket: Socket): void {
     const [oldest] = this.#strangers.keys()
-    if (oldest !== undefined && this.#strangers.size >= STRANGERS_MAX)
-      this.#removeStranger(oldest.destroy())
+    if (oldest !== undefined && this.#strangers.size >= STRANGERS_MAX) {
+      oldest.destroy()
+      this.#removeStranger(oldest)
+    }
     const timer = this.#deps.clock.after(STRANGER_MS_MAX, () => socket.destroy())
     this.#strangers.set(socket, timer)
     socket.once('close', () => this.#removeStranger(socket))

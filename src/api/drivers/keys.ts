@@ -18,7 +18,7 @@ export type KeyWithSecret = KeyReport & { readonly secret: string }
 const HOUR_MS = 3_600_000
 const CODE_MS = 10 * 60_000
 const KEY_MS = { operator: 8 * HOUR_MS, viewer: 30 * 24 * HOUR_MS, metrics: undefined }
-/** For each kind and role, so that many links cannot push out the key of Prometheus. The oldest goes. */
+/** The limit is for each kind and role, so that many links cannot push out the key of Prometheus. */
 const KEYS_MAX = 100
 const FILE_BYTES_MAX = 1024 * 1024
 
@@ -85,7 +85,7 @@ export class Keys {
     return revoked
   }
 
-  /** The time of this search tells nothing about a secret, because it compares hashes. */
+  /** Compares hashes, so the duration of the search tells nothing about a secret. */
   #find(kind: KeyReport['kind'], secret: string): StoredKey | undefined {
     const hash = hashOf(secret)
     return this.#valid(this.#keys).find(key => key.hash === hash && key.kind === kind)
@@ -99,7 +99,7 @@ export class Keys {
   async #add(kind: KeyReport['kind'], role: Role, user: string): Promise<KeyWithSecret> {
     const secret = randomBytes(16).toString('hex')
     const lifeMs = kind === 'code' ? CODE_MS : KEY_MS[role]
-    const untilMs = lifeMs && this.#clock.wallMs() + lifeMs
+    const untilMs = lifeMs === undefined ? undefined : this.#clock.wallMs() + lifeMs
     const added = { hash: hashOf(secret), kind, role, user, untilMs }
     const all = [...this.#valid(this.#keys), added]
     const tooMany = all.filter(key => key.kind === kind && key.role === role).slice(0, -KEYS_MAX)
@@ -111,7 +111,7 @@ export class Keys {
   #replace(keys: readonly StoredKey[]): Promise<void> {
     this.#keys = keys
     return this.#writes.run(async () => {
-      if (this.isSaved) return // an earlier write has had this change
+      if (this.isSaved) return // an earlier write has saved this change, too
       const wanted = this.#keys
       try {
         await writeFileAtomic(this.#path, JSON.stringify(wanted))

@@ -24,8 +24,11 @@ export async function readPage(): Promise<Page> {
     "default-src 'none'",
     `script-src 'sha256-${hashOf(SCRIPT.exec(html)?.[1])}'`,
     `style-src 'sha256-${hashOf(STYLE.exec(html.replace(SCRIPT, ''))?.[1])}'`,
-    ...['img-src data:', "connect-src 'self'"],
-    ...["base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'"],
+    'img-src data:',
+    "connect-src 'self'",
+    "base-uri 'none'",
+    "form-action 'none'",
+    "frame-ancestors 'none'",
   ].join('; ')
   return { bodies: { br, gzip: gzipSync(identity), identity }, etag: `W/"${hashOf(html)}"`, policy }
 }

@@ -11,7 +11,7 @@ const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; c
 const UNSENT_BYTES_MAX = 1024 * 1024
 /** Time for the last events when the agent ends. */
 const END_MS_MAX = 500
-/** A frozen HAProxy delays the events. A comment then tells the page, which waits 3 s, that the agent lives. */
+/** A frozen HAProxy delays the events. The page waits only 3 s, so the stream sends a comment after this time. */
 const QUIET_SECONDS_MAX = 2
 const HEADERS = {
   'content-type': 'text/event-stream',
