@@ -3,7 +3,7 @@
 export const DAY_MS = 86_400_000
 const CHARACTERS_MAX = 1_000
 
-/** Cuts a long text. Removes a terminal's colours, and characters that hide or turn other text. */
+/** Cuts a long text. Removes a terminal's colours, and characters that hide or reverse other text. */
 export function printable(text: string): string {
   return cut(text, CHARACTERS_MAX)
     .replace(/\p{Cc}\[[\d;]*m/gu, '')
@@ -21,7 +21,7 @@ export function clock(atMs: number, nowMs = atMs): string {
   return nowMs - atMs > DAY_MS ? date.toDateString().slice(4, 10) : date.toTimeString().slice(0, 8)
 }
 
-/** Rounds a figure. Only nothing is `0`. */
+/** Rounds a figure. A small figure never becomes `0`. */
 export function amount(value: number | undefined): string {
   if (value === undefined) return '–'
   if (value >= 10_000) return `${Math.round(value / 1000)}k`

@@ -38,6 +38,7 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
     throw new AgentError(0, 'The agent does not answer')
   })
   if (response.ok) return response
+  // A login sends a code in its own headers. Its refusal says nothing about the key.
   if (response.status === 401 && init.headers === undefined && used === login.peek()) forgetKey()
   const { error } = await response
     .text()
@@ -76,15 +77,17 @@ export const repeatWhileVisible: typeof repeat = (pauseMs, step) =>
   effect(() => (isVisible.value ? repeat(pauseMs, step) : undefined))
 
 /** An operator's key ends with the tab. A viewer's key stays, for a screen on the wall. */
+function storageOf(role: Login['role'] | undefined): Storage {
+  return role === 'viewer' ? localStorage : sessionStorage
+}
+
 function store(fresh: Login): void {
   sessionStorage.removeItem(STORED)
-  const storage = fresh.role === 'viewer' ? localStorage : sessionStorage
-  storage.setItem(STORED, JSON.stringify(fresh))
+  storageOf(fresh.role).setItem(STORED, JSON.stringify(fresh))
 }
 
 function forgetKey(): void {
-  const storage = login.peek()?.role === 'viewer' ? localStorage : sessionStorage
-  storage.removeItem(STORED)
+  storageOf(login.peek()?.role).removeItem(STORED)
   login.value = undefined
   liveSite.value = undefined
   contact.value = 'connecting'

@@ -29,7 +29,7 @@ export function followAgent(): void {
     const [pauseMs, read] = isVisible.value ? [RETRY_MS, readStream] : [HIDDEN_POLL_MS, readOnce]
     return repeat(pauseMs, async ended => {
       const error = await read(ended).catch((error: unknown) => error)
-      if (error !== undefined && !ended.aborted) lose(error)
+      if (error !== undefined && !ended.aborted) loseContact(error)
     })
   })
 }
@@ -37,27 +37,31 @@ export function followAgent(): void {
 async function readOnce(ended: AbortSignal): Promise<void> {
   const signal = AbortSignal.any([ended, AbortSignal.timeout(SILENCE_MS_MAX)])
   const data = await ask<SiteMoment>('/v1/site', { signal })
-  batch(() => take({ event: 'site', data }))
+  batch(() => takeEvent({ event: 'site', data }))
 }
 
 /** Reads by `fetch`, because `EventSource` cannot send the key. @throws when the stream ends */
 async function readStream(ended: AbortSignal): Promise<never> {
   const dead = new AbortController()
   const signal = AbortSignal.any([ended, dead.signal])
-  const watch = () => [setTimeout(lose, SILENCE_MS_MAX), setTimeout(() => dead.abort(), GIVE_UP_MS)]
-  let timers = watch()
+  const startTimers = () => [
+    setTimeout(loseContact, SILENCE_MS_MAX),
+    setTimeout(() => dead.abort(), GIVE_UP_MS),
+  ]
+  let timers = startTimers()
   try {
     const { body } = await request('/v1/stream', { signal })
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader()
-    ask<TrafficHistory>('/v1/traffic', { signal }).then(takeHistory, () => {}) // lines begin now, then
+    // If this request fails, the charts begin with the next sample.
+    ask<TrafficHistory>('/v1/traffic', { signal }).then(takeHistory, () => {})
     for (let rest = ''; ; ) {
       const text = (await reader?.read())?.value
       if (text === undefined) throw new Error('the stream has ended')
       timers.forEach(clearTimeout)
-      timers = watch()
+      timers = startTimers()
       const blocks = (rest + text).split('\n\n')
       rest = blocks.pop() ?? ''
-      batch(() => blocks.flatMap(eventsOf).forEach(take))
+      batch(() => blocks.flatMap(eventsOf).forEach(takeEvent))
     }
   } finally {
     timers.forEach(clearTimeout)
@@ -70,7 +74,7 @@ function eventsOf(block: string): SiteEvent[] {
   return data === undefined ? [] : [{ event, data: parse(data) } as SiteEvent]
 }
 
-function take({ event, data }: SiteEvent): void {
+function takeEvent({ event, data }: SiteEvent): void {
   if (event === 'bye') contact.value = data.why
   if (event !== 'site' && event !== 'traffic') return
   contact.value = 'live'
@@ -98,7 +102,7 @@ function takeHistory(history: TrafficHistory): void {
   hour.value = history.hour
 }
 
-function lose(error?: unknown): void {
+function loseContact(error?: unknown): void {
   if (error instanceof AgentError && error.status === 429) contact.value = 'busy'
   else if (contact.peek() !== 'handover' && contact.peek() !== 'stop') contact.value = 'lost'
 }

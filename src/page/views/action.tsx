@@ -18,15 +18,15 @@ export function Action({ label, command, method, path, done = '', canForce = fal
   const outcome = useSignal<{ path: string; text: string; status?: number } | undefined>(undefined)
   const isBusy = useSignal(false)
   const button = useRef<HTMLButtonElement>(null)
-  const run = async (more = '') => {
+  const run = async (forceQuery = '') => {
     if (isBusy.value) return
     isBusy.value = true
-    outcome.value = await request(path + more, { method }).then(
+    outcome.value = await request(path + forceQuery, { method }).then(
       () => ({ path, text: done }),
       ({ message, status }: AgentError) => ({ path, text: sentence(message), status }),
     )
     isBusy.value = false
-    if (more !== '') button.current?.focus()
+    if (forceQuery !== '') button.current?.focus()
   }
   if (!isLive.value) return null
   const { text, status } = outcome.value?.path === path ? outcome.value : {}

@@ -83,7 +83,7 @@ export function Card({ server, pool }: Subject) {
         <Text text={sentence(server.sentence ?? (server.note || usual))} />
       </p>
       {isLive.value ? (
-        <Present server={server} pool={pool} />
+        <LiveParts server={server} pool={pool} />
       ) : (
         <>
           <dl>
@@ -97,24 +97,24 @@ export function Card({ server, pool }: Subject) {
 }
 
 /** The parts that need the server's own agent. */
-function Present({ server, pool }: Subject) {
+function LiveParts({ server, pool }: Subject) {
   const node = server.unreachable === undefined ? server.member : undefined
   const { host, error } = useHost(node)
   const service = host && serviceOf(host, { server, pool })
-  const own = service?.isDiscovered ? undefined : service
-  const lack =
+  const supervised = service?.isDiscovered ? undefined : service
+  const whyNoLog =
     server.member === undefined
       ? 'HAProxy’s template lists this server itself. Muster cannot drain or restart it'
-      : (server.unreachable ?? error ?? (host && !own ? 'its agent does not run it' : undefined))
+      : (server.unreachable ?? error ?? (host && !supervised ? 'its agent does not run it' : undefined))
   return (
     <>
       {server.member !== undefined && <Drain server={server} pool={pool} />}
-      {node && own && (
+      {node && supervised && (
         <Action
           label="Restart"
-          command={`muster restart ${quoted(own.name)} --on ${quoted(node)}`}
+          command={`muster restart ${quoted(supervised.name)} --on ${quoted(node)}`}
           method="POST"
-          path={pathOf('/v1/restart', { service: own.name, node })}
+          path={pathOf('/v1/restart', { service: supervised.name, node })}
           done="The restart is ordered. The last server of a pool may wait for another one."
         />
       )}
@@ -122,15 +122,17 @@ function Present({ server, pool }: Subject) {
         <Traffic id={server.id} />
         {host && <Resources host={host} service={service} />}
       </dl>
-      {node && own && (
+      {node && supervised && (
         <Log
           node={node}
-          service={own.name}
-          startedAtMs={own.startedAtMs}
+          service={supervised.name}
+          startedAtMs={supervised.startedAtMs}
           errorLine={server.errorLine}
         />
       )}
-      {lack && <p class="hint">{sentence(server.member ? `No log and no restart: ${lack}` : lack)}</p>}
+      {whyNoLog && (
+        <p class="hint">{sentence(server.member ? `No log and no restart: ${whyNoLog}` : whyNoLog)}</p>
+      )}
       {login.value?.role === 'viewer' && (
         <p class="hint">
           This key can only read. <code>muster dashboard</code> prints a link with buttons.

@@ -27,30 +27,41 @@ export function Figures() {
 
 function Figure({ name, title, unit }: { name: Name; title: string; unit: string }) {
   const value = traffic.value?.site[name]
-  const isBad = name === 'failed' || name === 'waiting'
+  const countsTrouble = name === 'failed' || name === 'waiting'
   const { sinceMs } = site.value?.verdict ?? {}
   return (
     <div>
       <h2>{title}</h2>
-      <b class={isBad && value ? badClass.value : ''}>
+      <b class={countsTrouble && value ? badClass.value : ''}>
         {amount(value)}
         {value !== undefined && <small>{unit}</small>}
       </b>
-      <Line name={name} isBad={isBad} sinceMs={sinceMs} />
-      <small>{isBad ? lastTimeOf(name, unit) : usualOf(name, unit, sinceMs)}</small>
+      <Line name={name} countsTrouble={countsTrouble} sinceMs={sinceMs} />
+      <small>{countsTrouble ? lastTimeOf(name, unit) : usualOf(name, unit, sinceMs)}</small>
     </div>
   )
 }
 
 /** The line begins at 0, so that noise looks small. The dotted mark is the start of the trouble. */
-function Line({ name, isBad, sinceMs }: { name: Name; isBad: boolean; sinceMs: number | undefined }) {
+function Line({
+  name,
+  countsTrouble,
+  sinceMs,
+}: {
+  name: Name
+  countsTrouble: boolean
+  sinceMs: number | undefined
+}) {
   const spanMs = Math.max(MINUTE_MS, knownMs())
   const xOf = (atMs: number) => Math.round(WIDTH * (1 - (shownMs.value - atMs) / spanMs))
   const columns = new Map<number, number[]>()
   for (const { atMs, [name]: value } of recent.value)
     if (value !== undefined) columns.set(xOf(atMs), [...(columns.get(xOf(atMs)) ?? []), value])
   // A mean would hide one bad second.
-  const points = [...columns].map(([x, all]) => ({ x, value: isBad ? Math.max(...all) : mean(all) }))
+  const points = [...columns].map(([x, all]) => ({
+    x,
+    value: countsTrouble ? Math.max(...all) : mean(all),
+  }))
   const top = 1.4 * Math.max(1, ...points.map(({ value }) => value))
   const gap = (WIDTH * (spanMs > 2 * MINUTE_MS ? 15_000 : 5_000)) / spanMs
   const path = points.map(({ x, value }, index) => {
@@ -67,7 +78,7 @@ function Line({ name, isBad, sinceMs }: { name: Name; isBad: boolean; sinceMs: n
 
 function lastTimeOf(name: Name, unit: string): string {
   if (recent.value.length === 0 || traffic.value === undefined) return 'not measured'
-  if (traffic.value?.site[name]) {
+  if (traffic.value.site[name]) {
     const most = Math.max(traffic.value.site[name], ...recent.value.map(one => one[name] ?? 0))
     return `peak ${amount(most)}${unit}`
   }

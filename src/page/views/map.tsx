@@ -67,16 +67,16 @@ function Balancer({ name, problem, isDown, isOwn }: SiteBalancer & { isOwn: bool
   const requests = isOwn ? traffic.value?.site.requests : sample.value?.balancers[name]
   const waiting = isOwn ? (traffic.value?.site.waiting ?? 0) : 0
   const rate = requests === undefined ? 'balancer' : requests ? `${amount(requests)}/s` : 'no requests'
-  const mood = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
+  const troubleClass = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
   return (
-    <div class={`balancer ${isOwn ? 'own' : ''} ${mood}`}>
+    <div class={`balancer ${isOwn ? 'own' : ''} ${troubleClass}`}>
       <b title={name}>{name}</b>
       <small>{waiting > 0 ? `${amount(waiting)} waiting` : (problem ?? rate)}</small>
     </div>
   )
 }
 
-/** The width of a band is requests a second. What waits stops at the balancer. */
+/** The width of a band is requests a second. Waiting requests widen only the band to the balancer. */
 function Bands({ places }: { places: Signal<Places | undefined> }) {
   if (places.value === undefined) return null
   const { start, balancer, rows } = places.value

@@ -14,9 +14,9 @@ export function Page() {
   if (refusal.value !== undefined) return <WithoutKey />
   if (liveSite.value === undefined && contact.value === 'connecting') return null
   const report = site.value
-  const mood = past.value ? 'past' : contact.value === 'live' ? 'live' : 'old'
+  const timeClass = past.value ? 'past' : contact.value === 'live' ? 'live' : 'old'
   return (
-    <div class={mood}>
+    <div class={timeClass}>
       <Top />
       <main>
         <Verdict />

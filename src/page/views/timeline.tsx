@@ -27,8 +27,8 @@ export function Timeline() {
   const atMs = wantedMs.value
   const time = clock(atMs ?? nowMs.value, nowMs.value)
   const isLive = contact.value === 'live'
-  const slide = (backS: number) =>
-    (wantedMs.value = backS === 0 ? undefined : Math.round(nowMs.value + backS * 1000))
+  const slide = (offsetSeconds: number) =>
+    (wantedMs.value = offsetSeconds === 0 ? undefined : Math.round(nowMs.value + offsetSeconds * 1000))
   return (
     <footer class="time">
       <div>
