@@ -56,18 +56,18 @@ function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey
 }
 
 function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
-  const own = address && formatAddress(isWildcard(address) ? { ...address, ip } : address)
+  const target = address && formatAddress(isWildcard(address) ? { ...address, ip } : address)
   const lines = [
     'scrape_configs:',
     `  - job_name: muster-${id}`,
-    ...(own === undefined ? ['    scheme: https'] : []),
+    ...(target === undefined ? ['    scheme: https'] : []),
     `    authorization: { credentials: "${secret}" }`,
-    `    static_configs: [{ targets: ["${own ?? new URL(origin).host}"], labels: { job: muster } }]`,
+    `    static_configs: [{ targets: ["${target ?? new URL(origin).host}"], labels: { job: muster } }]`,
   ]
   print(lines.join('\n'))
   printMessage(`\nThese lines are for prometheus.yml. The key allows only GET /metrics on this host.`)
   printMessage(`It lasts until: muster dashboard --revoke ${id}`)
-  if (own !== undefined && /^(127\.|\[::1\])/.test(own))
+  if (target !== undefined && /^(127\.|\[::1\])/.test(target))
     printMessage('If Prometheus runs on another host, set api.listen, and use that address.')
 }
 

@@ -90,8 +90,9 @@ function poolLines({ site, traffic }: SiteMoment, rows: number): Line[] {
           cells: serverCells(server, traffic?.servers?.[server.id]),
         })),
     ])
-  const room = all.length < rows ? all.length : rows - 2
-  const kept = new Set(all.toSorted((a, b) => a.rank - b.rank).slice(0, room))
+  // The header takes one row, and the note about the hidden rows takes another.
+  const keptCount = all.length < rows ? all.length : rows - 2
+  const kept = new Set(all.toSorted((a, b) => a.rank - b.rank).slice(0, keptCount))
   const header = {
     style: 'faint' as const,
     cells: ['POOL', 'REQ/S', 'FAILED/S', 'WAITING', 'ANSWER', ''],
