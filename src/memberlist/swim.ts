@@ -344,6 +344,7 @@ export class Swim {
    */
   #askToRefute(member: Member): void {
     const { name: node, incarnation, state } = member
+    // A dead message from the member itself means that the member has left.
     const from = state === 'left' ? node : this.local.name
     this.#sender.sendWithoutGossip(member, [{ type: 'dead', incarnation, node, from }])
   }
