@@ -54,6 +54,11 @@ export const traffic = computed((): TrafficSample | undefined => {
     servers: servers && Object.fromEntries(ready),
   }
 })
+/** True if the sample has a time before the trouble. A server that is gone is missing in it, so its rates do not add up. */
+export const isTroubleNew = computed(() => {
+  const { harm, sinceMs = 0 } = site.value?.verdict ?? {}
+  return !past.value && harm !== 'none' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
+})
 /** The class for figures of requests that fail or wait. */
 export const badClass = computed(() => (site.value?.verdict.harm === 'users' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)

@@ -1,5 +1,5 @@
 import type { Figures, SitePool, SiteServer } from '../../api/index.ts'
-import { badClass, isDown, isFound, sample, search, traffic } from '../state.ts'
+import { badClass, isDown, isFound, isTroubleNew, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
@@ -69,23 +69,8 @@ function Row({ server }: { server: SiteServer }) {
       <Mark shape={shapeOf(server)} />
       <b>{name}</b>
       <small class="note">{note || (state === 'ready' ? '' : state)}</small>
-      {state === 'ready' ? (
-        <Numbers ids={[id]} isSlow={isSlow} isExpected={note === ''} />
-      ) : (
-        <LastRequests id={id} />
-      )}
+      <Numbers ids={[id]} isSlow={isSlow} isExpected={state === 'ready' && note === ''} />
     </button>
-  )
-}
-
-/** A server that has just gone out of traffic was part of the last second. Without it, the rates would not add up. */
-function LastRequests({ id }: { id: string }) {
-  const requests = sample.value?.servers?.[id]?.requests
-  if (!requests || isDown.value) return null
-  return (
-    <span class="numbers">
-      <small>had {amount(requests)}/s</small>
-    </span>
   )
 }
 
@@ -130,6 +115,7 @@ function Numbers({
   isSlow?: boolean | undefined
   isExpected?: boolean
 }) {
+  if (isTroubleNew.value) return null
   const figures = figuresOf(ids)
   if (figures === undefined)
     return isExpected ? (
