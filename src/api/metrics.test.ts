@@ -28,7 +28,12 @@ function samplesOf(changes: Partial<SiteReport>): string[] {
 test('the metrics have the harm, the traffic, the servers and each certificate once', () => {
   const route = { host: 'example.org', pool: 'web', certificateEndMs: 1_800_000_000_000 }
   const pools = [{ name: 'web', servers: [server('web-1', 'ready'), server('web-2', 'out')] }]
-  expect(samplesOf({ pools, routes: [route, { ...route, path: '/api' }, { pool: 'web' }] })).toEqual([
+  expect(
+    samplesOf({
+      pools,
+      routes: [route, { ...route, path: '/api', certificateEndMs: 1_900_000_000_000 }, { pool: 'web' }],
+    }),
+  ).toEqual([
     'muster_harm 1',
     'muster_requests_total{pool="web"} 900',
     'muster_requests_failed_total{pool="web"} 4',

@@ -13,6 +13,9 @@ export function metricsText({ site, traffic }: SiteMoment, { totals }: TrafficHi
   const figuresOf = new Map(Object.entries(traffic?.pools ?? {}))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
     site.pools.map(({ name }) => [{ pool: name }, value(name)])
+  const latestEndFirst = site.routes.toSorted(
+    (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
+  )
   return [
     metric('harm', '0: all is well. 1: something needs a look. 2: users are affected.', [
       [{}, HARM_LEVELS[site.verdict.harm]],
@@ -43,7 +46,7 @@ export function metricsText({ site, traffic }: SiteMoment, { totals }: TrafficHi
     metric(
       'certificate_end_timestamp_seconds',
       'The Unix time at which the certificate of a host name ends.',
-      site.routes.map(({ host = '*', certificateEndMs }) => [{ host }, toSeconds(certificateEndMs)]),
+      latestEndFirst.map(({ host = '*', certificateEndMs }) => [{ host }, toSeconds(certificateEndMs)]),
     ),
   ].join('')
 }
@@ -63,7 +66,7 @@ function serverMetrics({ pools }: SiteReport): string[] {
   ]
 }
 
-/** A name that ends with `_total` is a counter. Samples with the same labels are written once. */
+/** A name that ends with `_total` is a counter. Of samples with the same labels, the last one is written. */
 function metric(shortName: string, help: string, samples: readonly Sample[]): string {
   const name = `muster_${shortName}`
   const values = new Map(

@@ -30,11 +30,11 @@ const CHANGES_MAX = 5
 
 /** Returns the site as lines. If they do not fit, servers that are well are left out first. */
 export function siteLines(moment: SiteMoment, { columns, rows }: Size): Line[] {
-  const { verdict, jobs, changes } = moment.site
+  const { verdict, balancers, jobs, changes } = moment.site
   const head = [
     ...wrap({ text: headlineOf(verdict), style: verdict.harm }, columns),
     ...wrap({ text: verdict.detail }, columns),
-    ...wrap({ text: figuresText(moment.traffic?.site) }, columns),
+    ...wrap({ text: figuresText(balancers[0]?.isDown ? undefined : moment.traffic?.site) }, columns),
     BLANK,
   ]
   const sectionRows = Math.max(1, Math.floor(rows / 8))

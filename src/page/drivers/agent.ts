@@ -87,7 +87,9 @@ function store(fresh: Login): void {
 }
 
 function forgetKey(): void {
-  storageOf(login.peek()?.role).removeItem(STORED)
+  const storage = storageOf(login.peek()?.role)
+  // Another tab may have stored a newer key.
+  if (storage.getItem(STORED) === JSON.stringify(login.peek())) storage.removeItem(STORED)
   login.value = undefined
   liveSite.value = undefined
   contact.value = 'connecting'

@@ -144,6 +144,9 @@ function LiveParts({ server, pool }: Subject) {
 }
 
 function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
+  const pathInPool = pathOf('/v1/drain', { server: name, pool })
+  const undoInPool = site.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
+  if (state === 'drained' && undoInPool) return <Action {...undoInPool} /> // its drains in other pools stay
   if (state === 'drained')
     return (
       <Action
@@ -160,7 +163,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
       label="Drain"
       command={`muster drain ${quoted(name)}${pools.length > 1 ? ` --pool ${quoted(pool)}` : ''}`}
       method="POST"
-      path={pathOf('/v1/drain', { server: name, pool })}
+      path={pathInPool}
       canForce
     />
   )

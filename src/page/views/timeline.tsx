@@ -81,12 +81,9 @@ function Picture() {
     .map(index => lastTickMs - index * tickMs)
     .filter(atMs => Math.abs(shareOf(atMs) - 0.5) < 0.48)
   const changes = liveSite.value?.changes.filter(({ atMs }) => shareOf(atMs) > 0) ?? []
-  const marks = changes
-    .toSorted((a, b) => Number(b.isTrouble) - Number(a.isTrouble))
-    .filter(
-      (one, index, all) =>
-        !all.slice(0, index).some(({ atMs }) => Math.abs(atMs - one.atMs) < MARK_SHARE * spanMs),
-    )
+  const marks: typeof changes = []
+  for (const one of changes.toSorted((a, b) => Number(b.isTrouble) - Number(a.isTrouble)))
+    if (marks.every(({ atMs }) => Math.abs(atMs - one.atMs) >= MARK_SHARE * spanMs)) marks.push(one)
   return (
     <svg aria-hidden="true">
       <rect class="ground" y={HEIGHT - 1} width="100%" height="1" />
