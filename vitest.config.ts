@@ -7,7 +7,6 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
  */
 const FIRST = [
   'test/https.test.ts',
-  'test/fuzz/fuzz.test.ts',
   'test/better-than-serf.test.ts',
   'test/serf-cli.test.ts',
   'test/upgrade.test.ts',
@@ -46,6 +45,13 @@ export default defineConfig({
       ...(process.env['DEPLOYS'] ? [] : ['test/deploys.test.ts']), // npm run test:deploys
       ...(process.env['LOGS'] ? [] : ['test/logs.test.ts']), // npm run test:logs
       ...(process.env['IMPORT'] ? [] : ['test/import/traffic.test.ts']), // npm run test:import
+    ],
+    tags: [
+      {
+        name: 'long',
+        description:
+          'A long run, mostly with a whole system. `npm run test:long` runs these, `npm test` does not.',
+      },
     ],
     isolate: false,
     pool: 'forks',

@@ -113,7 +113,7 @@ test('a classic template refuses a Serf agent whose name would break hand-made h
   expect(files().filter(file => !before.includes(file) && !file.endsWith('.pid'))).toEqual([])
 })
 
-test('the pool is exactly right after 60 simultaneous joins and leaves', async () => {
+test('the pool is exactly right after 60 simultaneous joins and leaves', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   await using scope = new Scope()
   const web = createServer((_request, response) =>

@@ -59,7 +59,9 @@ test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to a
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0, failures: [] })
 })
 
-test.concurrent('a balancer without any network for 12 s uses the server on its own host, and all others soon after', async () => {
+test.concurrent('a balancer without any network for 12 s uses the server on its own host, and all others soon after', {
+  tags: 'long',
+}, async () => {
   const hosts = await Hosts.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const names = ['lb', 'web-2', 'web-3']
@@ -115,7 +117,9 @@ test.concurrent('a host whose cables are cut gets no traffic until they are heal
   expect(verdict.unknown).toBeLessThanOrEqual(verdict.postsAtKills)
 })
 
-test.concurrent('an agent that receives nothing for 12 s and sees all members as failed takes no server out of traffic', async () => {
+test.concurrent('an agent that receives nothing for 12 s and sees all members as failed takes no server out of traffic', {
+  tags: 'long',
+}, async () => {
   const hosts = await Hosts.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const names = ['web-2', 'web-3']

@@ -45,7 +45,9 @@ test.each(['slots', 'named'])(
   },
 )
 
-test('when all servers of a site with 600 requests a second are frozen for 8 s, none is lost, and the agent needs less than 100 MB more memory', async () => {
+test('when all servers of a site with 600 requests a second are frozen for 8 s, none is lost, and the agent needs less than 100 MB more memory', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
   const pools = { web: { check: { http: '/' }, ...PATIENT } }

@@ -40,7 +40,9 @@ function namedIn(path: string): string[] {
   return Array.from(lines, line => line[1] ?? '')
 }
 
-test('2,000 servers join at once, and one that leaves then takes a few socket commands and no reload', async () => {
+test('2,000 servers join at once, and one that leaves then takes a few socket commands and no reload', {
+  tags: 'long',
+}, async () => {
   await using scope = new Scope()
   const directory = mkdtempSync(join(tmpdir(), 'lp-'))
   scope.defer(() => rmSync(directory, { recursive: true }))

@@ -174,7 +174,9 @@ test('muster prove ends its command when it is interrupted, and prints the table
   expect(run.output).toMatch(/^total +all /m)
 })
 
-test('muster prove churn loses nothing in joins, leaves, crashes, freezes and reloads', async () => {
+test('muster prove churn loses nothing in joins, leaves, crashes, freezes and reloads', {
+  tags: 'long',
+}, async () => {
   part('haproxy')
   const { code, output } = await prove('churn', '--duration', '12s', '--rate', '40', '--ws-life', '2s')
   expect(output).toMatch(/proved: \d+ requests, 0 lost, 0 doubled/)

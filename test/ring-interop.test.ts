@@ -60,12 +60,18 @@ async function comeBack(ring: Ring, joined: string): Promise<void> {
   await allAgree(ring, ALL, rows => rows.length === 4 && rows.every(row => row.status === 'alive'))
 }
 
-/** Two orders run with a key: one that Serf begins, and one that Muster begins. */
-const rings = orders.map((order, at) => ({ order, isEncrypted: at % 3 === 0 }))
+/** Two orders run with a key: one that Serf begins, and one that Muster begins. `npm test` has the first two. */
+const rings = orders.map((order, at) => ({
+  order,
+  isEncrypted: at % 3 === 0,
+  tags: at < 2 ? [] : ['long'],
+}))
 
-for (const { order, isEncrypted } of rings) {
+for (const { order, isEncrypted, tags } of rings) {
   const title = order.map(([, name]) => name).join(', ')
-  test.concurrent(`Serf and Muster agents agree in one cluster, started ${title}${isEncrypted ? ', encrypted' : ''}`, async () => {
+  test.concurrent(`Serf and Muster agents agree in one cluster, started ${title}${isEncrypted ? ', encrypted' : ''}`, {
+    tags,
+  }, async () => {
     await using ring = new Ring(isEncrypted ? [`-encrypt=${KEY}`] : [])
     let first: RingAgent | undefined
     for (const [kind, name] of order) {

@@ -1,6 +1,6 @@
 /**
  * Rolling replacement of applications that die at once on SIGTERM, in the middle of whatever they are doing, behind three balancers
- * with sticky users. 2 rounds; `npm run test:rolling` has 20.
+ * with sticky users. One round replaces each server once; `npm run test:rolling` has 20.
  */
 import { writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
@@ -10,7 +10,7 @@ import { expect, test } from 'vitest'
 import { eventually } from '../lab/tier/parts.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../lab/tier/tier.ts'
 
-const ROUNDS = Number(process.env['ROLLING_ROUNDS'] ?? 2)
+const ROUNDS = Number(process.env['ROLLING_ROUNDS'] ?? 1)
 const BALANCERS = [1, 2, 3]
 const BACKENDS = [11, 12, 13]
 /** Sticky users of each balancer, and as many without a cookie. */
@@ -137,7 +137,7 @@ async function standUp(tier: Tier, cluster: object, stop: object) {
 }
 
 test(
-  `${ROUNDS} rolling replacements of applications that die at once lose nothing, sticky users included`,
+  `rolling replacements of applications that die at once lose nothing, sticky users included (rounds: ${ROUNDS})`,
   async () => {
     await using tier = await Tier.open()
     const [cluster, stop] = [{ profile: 'local' }, { drain: '700ms' }]

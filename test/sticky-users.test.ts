@@ -263,7 +263,10 @@ async function standUp(
   return { lb, clients }
 }
 
-test('the view counters of 200 sticky users rise by exactly one per request through 60 pool changes and a reload', async () => {
+test('the view counters of 200 sticky users rise by exactly one per request through 60 pool changes and a reload', {
+  tags: 'long',
+  timeout: 900_000,
+}, async () => {
   await using tier = await Tier.open()
   tier.webapp = WEBAPP
   await using scope = new Scope()
@@ -294,7 +297,7 @@ test('the view counters of 200 sticky users rise by exactly one per request thro
   expect((await lb.status()).balancer?.haproxy.reloads).toBe(reloads + 1)
   expect(new Set(users.all.map(user => user.server))).toEqual(new Set(KEPT))
   expect(users.answered).toBeGreaterThanOrEqual(ROUNDS * CHANGES_PER_ROUND * ANSWERS_PER_CHANGE)
-}, 900_000)
+})
 
 /** Repeats a request that fails, because the balancer has to answer within a second. */
 function patiently<T>(ask: () => Promise<T>): Promise<T> {

@@ -174,7 +174,9 @@ test('new certificates are served after an apply without a reload', async () => 
   await expectNothingLost(tier, load)
 })
 
-test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 drains', async () => {
+test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 drains', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const { agents, pids } = await standUp(tier)
   await using load = loadOn(tier, { rates: RATES })
@@ -220,7 +222,9 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
   await expectNothingLost(tier, load)
 })
 
-test('supervisord reloads an agent, replaces it by a handover, and stops it with its service', async () => {
+test('supervisord reloads an agent, replaces it by a handover, and stops it with its service', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const agent = tier.muster('a', 1, { services: { idle: { command: ['sleep', '600'] } } })
   const serviceOf = async () => (await agent.status()).services[0]?.pid
@@ -266,7 +270,9 @@ serverurl=unix://${socket}
   await expect(tier.exec('grep', '-q', 'sleep', `/proc/${service}/cmdline`)).rejects.toThrow()
 })
 
-test('the systemd unit is valid, and restarting the agent as it says loses nothing', async () => {
+test('the systemd unit is valid, and restarting the agent as it says loses nothing', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const unit = join(tier.directory, 'muster.service')
   const text = readFileSync(join(MANAGERS, 'muster.service'), 'utf8')

@@ -43,7 +43,7 @@ const why = (agent: TierAgent, ...what: string[]) => muster(agent, 'why', ...wha
 async function says(agent: TierAgent, what: string | undefined, sentence: RegExp): Promise<number> {
   const subject = what === undefined ? {} : { what }
   const asked = () => apiRequest(join(agent.directory, 'a.sock'), 'GET /v1/why', subject)
-  const { verdict } = await eventually(asked, report => sentence.test(report.verdict.sentence), 200)
+  const { verdict } = await eventually(asked, report => sentence.test(report.verdict.sentence))
   return verdict.severity === 'wrong' ? 1 : 0
 }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 
-const MAIN = fileURLToPath(new URL('../../src/cli/main.ts', import.meta.url))
+const MUSTER = fileURLToPath(new URL('../../bin/muster', import.meta.url))
 
 interface Ended {
   readonly code: number | null
@@ -18,7 +18,7 @@ interface Ended {
  * later output, as by npm
  */
 function sim(args: readonly string[], interruptAt?: string): Promise<Ended> {
-  const child = spawn(process.execPath, ['--import', 'tsx', MAIN, 'sim', ...args])
+  const child = spawn(process.execPath, [MUSTER, 'sim', ...args])
   let [out, told] = ['', '']
   child.stdout.on('data', (chunk: Buffer) => void (out += chunk.toString()))
   child.stderr.on('data', (chunk: Buffer) => {

@@ -5,8 +5,8 @@ import type { Job } from './jobs.ts'
 import { type Heard, Pool, type Program } from './pool.ts'
 
 const program: Program = {
-  path: fileURLToPath(new URL('../../src/cli/main.ts', import.meta.url)),
-  execArgv: ['--import', 'tsx'],
+  path: fileURLToPath(new URL('../../bin/muster', import.meta.url)),
+  execArgv: [],
 }
 const swarmJob = (members: number, seed: number) =>
   ({ kind: 'swarm', ring: { members, core: members > 50 ? 'memberlist' : 'serf', seed } }) as const

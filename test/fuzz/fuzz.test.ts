@@ -20,6 +20,7 @@ test.for(targets)('$name: every input of the corpus is read or refused', async t
 
 test.for(targets)(
   '$name: broken inputs are read or refused; nothing escapes, hangs or grows',
+  { tags: 'long' },
   async target => {
     const report = await fuzz(target, crew, { cases: target.casesInTest, seed: 9041 })
     expect(report.accepted + report.refused).toBe(target.casesInTest)

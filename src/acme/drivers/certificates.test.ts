@@ -172,8 +172,10 @@ const FAULTS: Readonly<Record<string, [code: string, answer: (response: ServerRe
 
 test.for(Object.entries(FAULTS))(
   'an order ends with a reason at each step if the authority %s',
-  async ([, [code, answer]]) => {
+  async ([fault, [code, answer]]) => {
     for (const step of ['/dir', '/sign-me-up', '/order-plz', '/my-order', '/certZ']) {
+      // Without an account's URL, an order makes 250 requests. The case with HTML has that already.
+      if (fault === 'answers null' && step === '/sign-me-up') continue
       authority.answer = ({ url = '' }, response) => url.startsWith(step) && Boolean(answer(response))
       const ordering = orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
       const codeOf = (failure: unknown) =>
