@@ -293,7 +293,7 @@ export class Membership {
 }
 
 /** A node that leaves sends a `dead` message about itself, so `from` equals `node`. */
-function leaveMessage({ name, incarnation }: Pick<Member, 'name' | 'incarnation'>): Dead {
+export function leaveMessage({ name, incarnation }: Pick<Member, 'name' | 'incarnation'>): Dead {
   return { type: 'dead', incarnation, node: name, from: name }
 }
 

@@ -292,21 +292,15 @@ test('a ping from an unknown node starts a push/pull with it, at most once a sec
   expect(asked()).toHaveLength(1)
 })
 
-test.each(['m2', 'm3'])(
-  'a member that pings after its end, reported by %s, is asked to refute',
-  from => {
-    const node = new TestNode(3)
-    const ping = { type: 'ping', seqNo: 1, node: 'us', sourceNode: 'm2' } as const
-    node.receive(dead('m2', from, 5))
-    const packets = sent(node.receive(ping, addressOf(2)))
-    expect(packets.at(-1)).toEqual({
-      to: addressOf(2),
-      messages: [dead('m2', from === 'm2' ? 'm2' : 'us', 5)],
-    })
-    node.receive(alive(2, { incarnation: 6 }))
-    expect(sent(node.receive(ping, addressOf(2)))).toHaveLength(1) // only the ack
-  },
-)
+test('a member that pings after it has left is asked to refute its leave', () => {
+  const node = new TestNode(2)
+  const ping = { type: 'ping', seqNo: 1, node: 'us', sourceNode: 'm2' } as const
+  const answers = () => sent(node.receive(ping, addressOf(2)))
+  node.receive(dead('m2', 'm2', 5))
+  expect(answers()[1]).toEqual({ to: addressOf(2), messages: [dead('m2', 'm2', 5)] })
+  node.receive(alive(2, { incarnation: 6 }))
+  expect(answers()).toHaveLength(1) // only the ack
+})
 
 test('a node whose ping is not answered asks other members and tries TCP, and only then suspects (6.7)', () => {
   const node = new TestNode(3, { gossipIntervalMs: 1e6 })

@@ -5,7 +5,7 @@ import { BroadcastQueue } from './broadcast-queue.ts'
 import type { Effect, Delegate, SwimConfig } from './swim-types.ts'
 import { addressOf, type MemberInfo, isUp, type Member } from './member.ts'
 import { type SwimTable, PlainTable } from './swim-table.ts'
-import { Membership, type SwimContext } from './membership.ts'
+import { leaveMessage, Membership, type SwimContext } from './membership.ts'
 import {
   type Ack,
   decodeMessage,
@@ -334,19 +334,16 @@ export class Swim {
     this.#sender.sendWithGossip(to, prober, { type: 'ack', seqNo: ping.seqNo, payload })
     if (ping.sourceNode === undefined) return
     if (prober === undefined) this.#askForMembers(ping.sourceNode, to, atMs)
-    else if (!isUp(prober)) this.#askToRefute(prober)
+    else if (prober.state === 'left') this.#askToRefute(prober)
   }
 
   /**
-   * Tells a member that this node counts it as dead or left. The member has probably restarted
-   * with a lower incarnation, so its alive messages look old until it refutes. Go's memberlist
-   * waits for the member's next push/pull, for up to a minute.
+   * Sends a member its own leave message. The member has probably restarted with a lower
+   * incarnation, so its alive messages look old until it refutes. Go's memberlist waits for the
+   * member's next push/pull, for up to a minute.
    */
   #askToRefute(member: Member): void {
-    const { name: node, incarnation, state } = member
-    // A dead message from the member itself means that the member has left.
-    const from = state === 'left' ? node : this.local.name
-    this.#sender.sendWithoutGossip(member, [{ type: 'dead', incarnation, node, from }])
+    this.#sender.sendWithoutGossip(member, [leaveMessage(member)])
   }
 
   /**
