@@ -13,6 +13,7 @@ export function metricsText({ site, traffic }: SiteMoment, { totals }: TrafficHi
   const figuresOf = new Map(Object.entries(traffic?.pools ?? {}))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
     site.pools.map(({ name }) => [{ pool: name }, value(name)])
+  // A host name can have several certificates. The one that ends first must be the last sample.
   const latestEndFirst = site.routes.toSorted(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
@@ -66,7 +67,7 @@ function serverMetrics({ pools }: SiteReport): string[] {
   ]
 }
 
-/** A name that ends with `_total` is a counter. Of samples with the same labels, the last one is written. */
+/** A name that ends with `_total` is a counter. If samples have the same labels, only the last one is written. */
 function metric(shortName: string, help: string, samples: readonly Sample[]): string {
   const name = `muster_${shortName}`
   const values = new Map(

@@ -54,7 +54,7 @@ export const traffic = computed((): TrafficSample | undefined => {
     servers: servers && Object.fromEntries(ready),
   }
 })
-/** True if the sample has a time before the trouble. A server that is gone is missing in it, so its rates do not add up. */
+/** True in the first second of a trouble. The sample can lack a crashed server then, so the rates do not add up. */
 export const isTroubleNew = computed(() => {
   const { harm, sinceMs = 0 } = site.value?.verdict ?? {}
   return !past.value && harm !== 'none' && (sample.value?.atMs ?? 0) < sinceMs + 1_000

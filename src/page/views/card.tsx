@@ -146,7 +146,7 @@ function LiveParts({ server, pool }: Subject) {
 function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   const pathInPool = pathOf('/v1/drain', { server: name, pool })
   const undoInPool = site.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
-  if (state === 'drained' && undoInPool) return <Action {...undoInPool} /> // its drains in other pools stay
+  if (state === 'drained' && undoInPool) return <Action {...undoInPool} /> // drains in other pools stay
   if (state === 'drained')
     return (
       <Action
