@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { type AddressInfo, createServer } from 'node:net'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, test } from 'vitest'
 import { systemRandom } from '../random.ts'
 import { freePort, listeningPorts, portAfter, portHolder } from './port-holder.ts'
@@ -16,6 +16,18 @@ test('the process that listens on a port is found, and no process is found after
   await once(server, 'close')
   expect(portHolder({ ip: '127.0.0.1', port })).toBeUndefined()
   expect(listeningPorts(process.pid)).not.toContain(port)
+})
+
+test('all of 100 listening ports are found between open connections', async () => {
+  const servers = Array.from({ length: 100 }, () => createServer().listen(0, '127.0.0.1'))
+  await Promise.all(servers.map(server => once(server, 'listening')))
+  const ports = servers.map(server => (server.address() as AddressInfo).port)
+  const clients = ports.map(port => connect(port, '127.0.0.1'))
+  await Promise.all(clients.map(client => once(client, 'connect')))
+  const found = listeningPorts(process.pid)
+  for (const client of clients) client.end()
+  await Promise.all(servers.map(server => once(server.close(), 'close')))
+  expect(found).toEqual(expect.arrayContaining(ports))
 })
 
 test('free ports follow each other, without the taken ones', () => {

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { closeSync, openSync, readFileSync, readSync } from 'node:fs'
 import { isIPv4 } from 'node:net'
 import type { Address } from '../address.ts'
 import type { Random } from '../random.ts'
@@ -97,12 +97,37 @@ const LISTENING = '0A'
 
 /** @param directory `/proc/net`, or `/proc/PID/net` for the network namespace of a process */
 function listeningSockets(directory: string): ListeningSocket[] {
-  const lines = ['tcp', 'tcp6'].flatMap(table => readText(`${directory}/${table}`).split('\n'))
-  const rows = lines.map(line => line.trim().split(/\s+/)).filter(columns => columns[3] === LISTENING)
+  const rows = ['tcp', 'tcp6'].flatMap(table =>
+    readProc([], () => listeningRows(`${directory}/${table}`)),
+  )
   return rows.map(columns => {
     const [hexIp = '', port = ''] = columns[1]?.split(':') ?? []
     return { hexIp, port: Number.parseInt(port, 16), name: `socket:[${columns[9]}]` }
   })
+}
+
+/**
+ * The kernel lists listening sockets first, so this stops at the first other row. The rest has a
+ * row for each connection, and reading it would block the agent of a busy host.
+ */
+function listeningRows(path: string): string[][] {
+  const file = openSync(path, 'r')
+  const buffer = Buffer.alloc(4_096)
+  const rows: string[][] = []
+  let rest = ''
+  try {
+    for (let size = readSync(file, buffer); size > 0; size = readSync(file, buffer)) {
+      const lines = (rest + buffer.toString('latin1', 0, size)).split('\n')
+      rest = lines.pop() ?? ''
+      for (const columns of lines.map(line => line.trim().split(/\s+/))) {
+        if (columns[3] === LISTENING) rows.push(columns)
+        else if (columns[0] !== 'sl') return rows // `sl` begins the heading
+      }
+    }
+    return rows
+  } finally {
+    closeSync(file)
+  }
 }
 
 /** True if nobody can listen on `ip` while a socket listens on `hexIp` and the same port. */

@@ -93,7 +93,7 @@ test('a program that already listens on a port is named, for the site and for th
   const hexPort = port.toString(16).toUpperCase().padStart(4, '0')
   const sockets = readFileSync('/proc/net/tcp', 'utf8').split('\n')
   const own = sockets.filter(line => line.includes(`:${hexPort} 00000000:`)) // others belong to other tests
-  write('/proc/net/tcp', own.join('\n'))
+  write('/proc/net/tcp', `${own.join('\n')}\n`)
   const holder = `(pid ${process.pid}) listens on port ${port}`
   await expect(configure({ ...BALANCER, listen: `:${port}` })).rejects.toThrow(holder)
   await expect(configure({ ...APP, port })).rejects.toThrow(holder)
