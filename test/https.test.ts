@@ -257,7 +257,8 @@ test('each certificate is renewed in time, without a reload and without a failed
   const isOver = () =>
     performance.now() > untilMs &&
     serials.every(seen => seen.size > 1 && seen.size === serials[0]?.size)
-  await eventually(shakeHands, () => failures.length > 0 || isOver(), 50, runMs + 120_000)
+  const pauseMs = IS_LONG ? 50 : 500
+  await eventually(shakeHands, () => failures.length > 0 || isOver(), pauseMs, runMs + 120_000)
   const { orders } = authority
   const { lost, sent } = await verdictOn(tier, load)
   expect({ failures, lost, reloads: await reloadsOf(balancers) }).toEqual({

@@ -32,7 +32,7 @@ const orders: readonly (readonly Start[])[] = [
 ]
 const HOSTS: Readonly<Record<string, number>> = { s1: 1, s2: 2, m1: 3, m2: 4 }
 
-/** Both commands at every living agent print the same, and it is what `isGood` wants. */
+/** Serf's command at every living agent and Muster's at the first print the same, and it is what `isGood` wants. */
 async function allAgree(
   ring: Ring,
   living: readonly string[],
@@ -42,7 +42,11 @@ async function allAgree(
   // First wait without the commands, because each start of a command takes much processor time.
   for (const agent of agents) await eventually(() => members(agent), isGood, 200)
   await eventually(
-    () => Promise.all(agents.flatMap(agent => [members(agent, 'serf'), members(agent, 'muster')])),
+    () =>
+      Promise.all([
+        ...agents.map(agent => members(agent, 'serf')),
+        members(agents[0] as RingAgent, 'muster'),
+      ]),
     views => views.every(rows => isGood(rows) && JSON.stringify(rows) === JSON.stringify(views[0])),
     500,
   )

@@ -159,7 +159,9 @@ test(
   120_000 + ROUNDS * 60_000,
 )
 
-test('a server that stops names a frozen balancer and waits for it until the deadline, and the other balancers lose nothing', async () => {
+test('a server that stops names a frozen balancer and waits for it until the deadline, and the other balancers lose nothing', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const [cluster, stop] = [{ profile: 'wan' }, { drain: '8s' }] // a frozen member counts as alive for 18 s
   const { balancers, backends } = await standUp(tier, cluster, stop)

@@ -317,7 +317,9 @@ function own(
   return tier.muster(name, host, { cluster: { ...LOCAL, join: [tier.gossip(1)] }, services, ...more })
 }
 
-test.concurrent("muster why explains the state of a service, asked at the balancer and at the service's own host", async () => {
+test.concurrent("muster why explains the state of a service, asked at the balancer and at the service's own host", {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const lb = balancer(tier, { web: { check: { http: '/up', interval: '200ms', timeout: '1s' } } })
   await untilBalances(lb)

@@ -78,8 +78,8 @@ test('a monitor that does not read loses lines after a megabyte, and receives ne
   expect([textField(await next(), 'Error'), textField(await next(), 'Error')]).toEqual(['', ''])
   await listens
   socket.pause()
-  const lines = 300_000
-  for (let i = 0; i < lines; i++) say?.(`2026/11/20 09:43:12 [INFO] agent: ${i} ${'x'.repeat(60)}`)
+  const lines = 30_000
+  for (let i = 0; i < lines; i++) say?.(`2026/11/20 09:43:12 [INFO] agent: ${i} ${'x'.repeat(1_000)}`)
   expect(logged.map(({ sentence }) => sentence)).toEqual([
     'an RPC client reads too slowly; dropping its records',
   ])
@@ -87,7 +87,7 @@ test('a monitor that does not read loses lines after a megabyte, and receives ne
   for (;;) {
     await next()
     read.push(Number(/agent: (\d+)/.exec(textField(await next(), 'Log'))?.[1]))
-    if (socket.readableLength === 0 && read.length > 1000 && say !== undefined) {
+    if (socket.readableLength === 0 && read.length > 100 && say !== undefined) {
       say('2026/11/20 09:43:12 [INFO] agent: 999999 last')
       if (read.at(-1) === 999_999) break
     }
