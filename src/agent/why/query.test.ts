@@ -23,7 +23,8 @@ function cluster(answers: readonly (readonly string[])[]) {
     }
     await over
   }
-  const query = async ({ filters, timeoutMs = 0 }: Query) => {
+  const query = async ({ filters, directTo, timeoutMs = 0 }: Query) => {
+    expect(directTo).toEqual(filters?.nodes)
     asked.push(filters?.nodes ?? [])
     return answered(answers[asked.length - 1] ?? [], timeoutMs)
   }

@@ -41,9 +41,11 @@ export async function askAgents(
       payload: encodeWhyRequest(searchTerm),
       timeoutMs,
       wantAck: true,
+      filters: { nodes: unanswered() },
+      directTo: unanswered(), // gossip can take longer than a headline may
     }
     try {
-      for await (const answer of await serf.query({ ...query, filters: { nodes: unanswered() } })) {
+      for await (const answer of await serf.query(query)) {
         if (!asked.includes(answer.from)) continue
         responsive.add(answer.from)
         const facts =
