@@ -8,10 +8,10 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
 const FIRST = [
   'test/containers.test.ts',
   'test/why.test.ts',
-  'test/serf-cli.test.ts',
   'test/lifecycle.test.ts',
-  'src/haproxy/balancer.test.ts',
+  'test/serf-cli.test.ts',
   'test/faults.test.ts',
+  'src/haproxy/balancer.test.ts',
   'test/better-than-serf.test.ts',
   'test/https.test.ts',
   'test/own-template.test.ts',

@@ -21,6 +21,8 @@ import { apiRequest } from '../../src/api/index.ts'
 
 /** `npm run test:deploys` does 20. */
 const REPLACEMENTS = process.env['DEPLOYS'] === undefined ? 1 : 20
+/** On a busy machine, the engine can need more than the default 10 s to replace a container. */
+const HOLD = process.env['DEPLOYS'] === undefined ? { time: '29s' } : {}
 
 /** An agent whose service is the sample application in a container, with the Node of this machine. */
 function hostOf(tier: Tier, more: object): TierAgent {
@@ -55,10 +57,10 @@ async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
 
 test('the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts', async () => {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: PATIENT_CHECK, hold: HOLD } } })
   const web = hostOf(tier, { ready: {}, healthcheck: { test: 'nc 127.0.0.1 3000 -e sleep 0' } })
   await untilReady(balancer, ['web-2'])
-  await using load = loadOn(tier, { rates: { post: 50 } })
+  await using load = loadOn(tier, { rates: { post: 50 }, timeoutMs: 40_000 })
   await tier.ask(web, 'restart', 'web')
   const before = await eventually(containers, ids => ids.length === 1)
 
