@@ -22,7 +22,6 @@ const VIEWS = {
   'small dark phone': { viewport: { width: 320, height: 600 }, colorScheme: 'dark' },
 } as const
 const IS_FULL = process.env['PAGE'] === '1'
-const FEW = ['troubles light', 'hurt dark', 'bad small dark phone']
 const CRASHING = 'web-2 keeps crashing. Users are not affected.'
 
 let browser: Browser
@@ -51,7 +50,7 @@ async function flawsOf(page: Page): Promise<string[]> {
 
 for (const [state, site] of Object.entries(SITES))
   for (const [view, options] of Object.entries(VIEWS))
-    test.runIf(IS_FULL || FEW.includes(`${state} ${view}`))(
+    test.runIf(IS_FULL || `${state} ${view}` === 'troubles light')(
       `everybody can read the state "${state}" in the view "${view}"`,
       async () => {
         await using agent = await ScriptedSite.start(site)
@@ -93,42 +92,45 @@ test('the page shows a second trouble, foreign texts as short plain text, and 20
   expect(await page.locator('.dots button').count()).toBe(198)
 })
 
-test('an operator finds a server, and drains it against a guard, with the keyboard alone', async () => {
-  await using agent = await ScriptedSite.start(SITES.well)
-  await using page = await openPage(browser, agent.link())
-  await page.keyboard.type('/b-3\n')
-  await button(page, 'Restart').waitFor()
-  expect(await focusOn(page)).toBe('Server web-3')
-  await page.locator('.lines', { hasText: /5432\s+started again at/ }).waitFor()
-  while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
-  for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
-  await page
-    .getByText('The restart is ordered. The last server of a pool may wait for another one.')
-    .waitFor()
-  await page.keyboard.press('Enter')
-  await page.getByText('pool web would have too few servers.').waitFor()
-  if (IS_FULL) expect(await flawsOf(page)).toEqual([])
-  await page.keyboard.type('\na/b\n') // the first Enter has no reason
-  await eventually(
-    () => focusOn(page),
-    name => name === 'Drain',
-    20,
-  )
-  expect(agent.actions).toEqual([
-    'POST /v1/restart?service=app&node=web-3',
-    'POST /v1/drain?server=web-3&pool=web',
-    'POST /v1/drain?server=web-3&pool=web&force=1&reason=a%2Fb',
-  ])
+test.runIf(IS_FULL)(
+  'an operator finds a server, and drains it against a guard, with the keyboard alone',
+  async () => {
+    await using agent = await ScriptedSite.start(SITES.well)
+    await using page = await openPage(browser, agent.link())
+    await page.keyboard.type('/b-3\n')
+    await button(page, 'Restart').waitFor()
+    expect(await focusOn(page)).toBe('Server web-3')
+    await page.locator('.lines', { hasText: /5432\s+started again at/ }).waitFor()
+    while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
+    for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
+    await page
+      .getByText('The restart is ordered. The last server of a pool may wait for another one.')
+      .waitFor()
+    await page.keyboard.press('Enter')
+    await page.getByText('pool web would have too few servers.').waitFor()
+    expect(await flawsOf(page)).toEqual([])
+    await page.keyboard.type('\na/b\n') // the first Enter has no reason
+    await eventually(
+      () => focusOn(page),
+      name => name === 'Drain',
+      20,
+    )
+    expect(agent.actions).toEqual([
+      'POST /v1/restart?service=app&node=web-3',
+      'POST /v1/drain?server=web-3&pool=web',
+      'POST /v1/drain?server=web-3&pool=web&force=1&reason=a%2Fb',
+    ])
 
-  await page.keyboard.press('Escape')
-  expect(await focusOn(page)).toMatch(/^Find a server/)
-  await page.keyboard.press('Escape')
-  await page.locator('[data-id="api/api-1:3000"]').press('Enter')
-  await page.getByRole('region', { name: 'Server api-1' }).press('Escape')
-  expect(await focusOn(page)).toMatch(/^api-1/)
-})
+    await page.keyboard.press('Escape')
+    expect(await focusOn(page)).toMatch(/^Find a server/)
+    await page.keyboard.press('Escape')
+    await page.locator('[data-id="api/api-1:3000"]').press('Enter')
+    await page.getByRole('region', { name: 'Server api-1' }).press('Escape')
+    expect(await focusOn(page)).toMatch(/^api-1/)
+  },
+)
 
-test('the past is a quote without buttons, and a link can name it', async () => {
+test.runIf(IS_FULL)('the past is a quote without buttons, and a link can name it', async () => {
   await using agent = await ScriptedSite.start(SITES.crashing)
   await using page = await openPage(browser, `${agent.link()}&at=${NOW_MS - 100_000}`, {
     timezoneId: 'UTC',
@@ -143,7 +145,7 @@ test('the past is a quote without buttons, and a link can name it', async () => 
   expect(await page.title()).toBe(`${CRASHING} · shop`)
   await page.getByRole('slider').press('Home')
   await untilHeadline(page, 'Nothing is known of 13:0')
-  if (IS_FULL) expect(await flawsOf(page)).toEqual([])
+  expect(await flawsOf(page)).toEqual([])
   await page.getByText('Back to live').click()
   await untilHeadline(page, CRASHING)
   expect(page.url()).toMatch(/\/$/)
@@ -158,7 +160,7 @@ test.runIf(IS_FULL)('no calm headline stays while the agent is frozen or restart
   await untilHeadline(page, 'No contact with lb-1. What this page shows is old.')
   expect(await page.title()).toMatch(/^No contact/)
   expect(await iconOf()).not.toBe(calmIcon)
-  if (IS_FULL) expect(await flawsOf(page)).toEqual([])
+  expect(await flawsOf(page)).toEqual([])
 
   agent.isFrozen = false
   agent.send({ event: 'bye', data: { why: 'handover' } })
@@ -181,7 +183,7 @@ test.runIf(IS_FULL)(
     await using agent = await ScriptedSite.start(SITES.crashing)
     await using page = await openPage(browser, agent.link('used'))
     expect(await page.locator('main').innerText()).toMatch(/works only once.*muster dashboard/s)
-    if (IS_FULL) expect(await flawsOf(page)).toEqual([])
+    expect(await flawsOf(page)).toEqual([])
 
     await page.goto(agent.link('viewer'))
     await page.getByText('muster restart app --on web-2').waitFor()
