@@ -98,7 +98,13 @@ test.concurrent('an event handler is told of a member that left and came back wi
       lines => lines.join() === 'member-join blinks',
     )
   const leftAtMs = performance.now()
-  await first.leave()
+  await first.leave({ directTo: ['ours'] })
+  // On a busy machine, the next join could arrive first. The leave would then be out of date.
+  await eventually(
+    () => members(ours),
+    rows => rows.some(row => row.name === 'blinks' && row.status === 'left'),
+    10,
+  )
   await first.stop()
   await using second = await blinker()
   await second.join([real.address, ours.address])

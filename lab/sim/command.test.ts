@@ -27,7 +27,8 @@ function sim(args: readonly string[], interruptAt?: string): Promise<Ended> {
   })
   return new Promise((resolve, reject) => {
     child.on('error', reject)
-    child.on('close', code => resolve({ code, out, told }))
+    // A late signal can arrive when Node has removed its handlers. A shell reports 130 then, too.
+    child.on('close', (code, signal) => resolve({ code: signal === 'SIGINT' ? 130 : code, out, told }))
   })
 }
 
