@@ -32,7 +32,7 @@ const orders: readonly (readonly Start[])[] = [
 ]
 const HOSTS: Readonly<Record<string, number>> = { s1: 1, s2: 2, m1: 3, m2: 4 }
 
-/** Serf's command at every living agent and Muster's at the first print the same, and it is what `isGood` wants. */
+/** `serf members` asks each living agent, and `muster members` asks the first. All answers must be equal and good. */
 async function allAgree(
   ring: Ring,
   living: readonly string[],

@@ -42,7 +42,7 @@ export async function askAgents(
       timeoutMs,
       wantAck: true,
       filters: { nodes: unanswered() },
-      directTo: unanswered(), // gossip can take longer than a headline may
+      directTo: unanswered(), // gossip is too slow for the headline
     }
     try {
       for await (const answer of await serf.query(query)) {

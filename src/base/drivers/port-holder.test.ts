@@ -18,7 +18,7 @@ test('the process that listens on a port is found, and no process is found after
   expect(listeningPorts(process.pid)).not.toContain(port)
 })
 
-test('all of 100 listening ports are found between open connections', async () => {
+test('100 listening ports are all found while they have open connections', async () => {
   const servers = Array.from({ length: 100 }, () => createServer().listen(0, '127.0.0.1'))
   await Promise.all(servers.map(server => once(server, 'listening')))
   const ports = servers.map(server => (server.address() as AddressInfo).port)

@@ -107,8 +107,8 @@ function listeningSockets(directory: string): ListeningSocket[] {
 }
 
 /**
- * The kernel lists listening sockets first, so this stops at the first other row. The rest has a
- * row for each connection, and reading it would block the agent of a busy host.
+ * The kernel lists listening sockets first, then all connections. This function stops at the first
+ * connection, because a busy host has so many that reading them would block the agent.
  */
 function listeningRows(path: string): string[][] {
   const file = openSync(path, 'r')
