@@ -27,7 +27,7 @@ services:
     environment:
       MUSTER_CLUSTER_ENCRYPT: *key
       MUSTER_READY: / # gets requests while this page answers 200 to 399
-      MUSTER_STOP_TIMEOUT: 40s # open requests may take that long when a server stops
+      MUSTER_STOP_TIMEOUT: 40s # when a server stops, open requests get half of this
     stop_grace_period: 45s
 
 volumes:

@@ -131,19 +131,20 @@ export class Agent {
     if (maxMs === undefined) return await this.#stopAll(options)
     const endDrains = () =>
       void supervisor.stopServices({ owner: 'configuration', timeoutMs: maxMs / 3 })
+    const drainMsMax = maxMs / 2
     const timers = [
-      clock.after(maxMs / 2, endDrains),
+      clock.after(drainMsMax, endDrains),
       clock.after(maxMs * 0.9, () => this.#forceStop.abort()),
     ]
-    await this.#stopAll(options)
+    await this.#stopAll(options, drainMsMax)
     for (const timer of timers) timer.cancel()
   }
 
-  async #stopAll({ leave }: { readonly leave: boolean }): Promise<void> {
-    const { services, supervisor, balancing, log, stopTimeoutMs } = this.#parts
+  async #stopAll({ leave }: { readonly leave: boolean }, drainMsMax?: number): Promise<void> {
+    const { services, supervisor, balancing, log } = this.#parts
     const { signal } = this.#forceStop
     balancing?.drains.stopTurns()
-    await services.stopAll({ drain: leave, forceStop: signal, stopTimeoutMs })
+    await services.stopAll({ drain: leave, forceStop: signal, drainMsMax })
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])

@@ -175,8 +175,8 @@ export const FileSchema = z.strictObject({
   stop_timeout: duration
     .optional()
     .describe(
-      'Maximum time for the whole stop of the agent: drains, services, HAProxy. Set it below the time after which the ' +
-        'service manager kills, in a container below its `stop_grace_period`. Default: no maximum.',
+      'Maximum time for the whole stop of the agent: open requests get half of it, then services get a third to end. ' +
+        'Set it below the time after which the service manager kills, in a container below its `stop_grace_period`. Default: no maximum.',
     ),
   state_dir: path.prefault('/var/lib/muster').describe('Files that must survive a restart.'),
   run_dir: path.prefault('/run/muster').describe('Sockets and locks.'),

@@ -33,7 +33,7 @@ async function waitForTurn(...answers: Readonly<Record<string, string | undefine
   } as unknown as Engine
   const waited: string[] = []
   const journal = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
-  const deps = { clock: systemClock, log: silentLog, serf, journal, isAgentStopping: () => false }
+  const deps = { clock: systemClock, log: silentLog, serf, journal, drainsEndAtMs: () => undefined }
   const leaving = new LeavingServices({ ...deps, tags: {} } as never)
   await leaving.waitForTurn(SERVICE, new AbortController().signal)
   return { asked, waited }

@@ -30,8 +30,8 @@ interface LeavingDeps {
   readonly serf: Engine
   readonly tags: Pick<NodeTags, 'drain' | 'withdraw'>
   readonly journal: Pick<Journal, 'append'>
-  /** True if the whole agent stops. Then the log says how to stop it without waiting. */
-  readonly isAgentStopping: () => boolean
+  /** If the whole agent stops: when it ends all drains, ms of the clock. May be infinite. */
+  readonly drainsEndAtMs: () => number | undefined
 }
 
 /** Takes services of this host out of traffic before they are stopped. */
@@ -110,7 +110,7 @@ export class LeavingServices implements Drainer {
     waitMs: number,
     signal: AbortSignal,
   ): Promise<void> {
-    const { serf, clock } = this.#deps
+    const { serf, clock, drainsEndAtMs } = this.#deps
     const { phase } = request
     const payload = encodeServiceRequest(request)
     const queryBalancers = async () => {
@@ -126,7 +126,7 @@ export class LeavingServices implements Drainer {
       ifSilent: spec.stop.silent,
       afterQuery: progress => {
         this.#updateSilent(name, progress.silent)
-        const remainingMs = latestStopMs - clock.nowMs()
+        const remainingMs = Math.min(latestStopMs, drainsEndAtMs() ?? latestStopMs) - clock.nowMs()
         if (clock.nowMs() < nextLogMs || progress.usedBy.size === 0 || remainingMs <= 0) return
         nextLogMs = clock.nowMs() + LOG_INTERVAL_MS
         this.#logProgress(name, progress, remainingMs)
@@ -136,8 +136,9 @@ export class LeavingServices implements Drainer {
   }
 
   #logProgress(service: string, use: ServiceUse, remainingMs: number): void {
-    const { log, isAgentStopping } = this.#deps
-    const hint = isAgentStopping() ? '; to stop now, press Ctrl-C again or send a second SIGTERM' : ''
+    const { log, drainsEndAtMs } = this.#deps
+    const isAgentStopping = drainsEndAtMs() !== undefined
+    const hint = isAgentStopping ? '; to stop now, press Ctrl-C again or send a second SIGTERM' : ''
     const seconds = Math.ceil(remainingMs / 1_000)
     log.info({ service }, `waiting at most ${seconds}s for ${describeUse(use)}${hint}`)
   }

@@ -103,11 +103,12 @@ const TURN_MS = 60_000
 export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
-  #isStopping = false
+  /** Defined as soon as the agent begins to stop. */
+  #drainsEndAtMs: number | undefined
 
   constructor(deps: HostServicesDeps) {
     this.#deps = deps
-    this.#leavingServices = new LeavingServices({ ...deps, isAgentStopping: () => this.#isStopping })
+    this.#leavingServices = new LeavingServices({ ...deps, drainsEndAtMs: () => this.#drainsEndAtMs })
   }
 
   warnings(): Warning[] {
@@ -150,7 +151,7 @@ export class HostServices {
     const { tags, log, supervisor } = this.#deps
     this.assertApplicable(next, ownTags)
     tags.configure(next)
-    if (this.#isStopping)
+    if (this.#drainsEndAtMs !== undefined)
       return log.info({}, 'the agent is stopping; the new configuration starts no services')
     supervisor
       .setServices('configuration', next)
@@ -236,19 +237,19 @@ export class HostServices {
    * running, because it belongs to the balancer.
    * @param options.drain false: drains nothing, and aborts drains in progress
    * @param options.forceStop when aborted, all services are killed
-   * @param options.stopTimeoutMs maximum time for the whole stop of the agent
+   * @param options.drainMsMax after this time, the caller ends all drains
    */
   async stopAll({
     drain,
     forceStop,
-    stopTimeoutMs = Number.POSITIVE_INFINITY,
+    drainMsMax = Number.POSITIVE_INFINITY,
   }: {
     readonly drain: boolean
     readonly forceStop: AbortSignal
-    readonly stopTimeoutMs?: number | undefined
+    readonly drainMsMax?: number | undefined
   }): Promise<void> {
-    this.#isStopping = true
-    const turnMs = Math.min(TURN_MS, stopTimeoutMs / 4)
+    this.#drainsEndAtMs = this.#deps.clock.nowMs() + drainMsMax
+    const turnMs = Math.min(TURN_MS, drainMsMax / 2)
     const draining = drain ? { drainer: this.#leavingServices, turnMs } : {}
     await stopOrKill(this.#deps.supervisor, { owner: 'configuration' }, forceStop, draining)
   }
