@@ -71,6 +71,12 @@ test('the statistics of a server that is down show its last check and its number
   ])
 })
 
+test('a result that HAProxy has from the traffic, and not from a check, has no duration', () => {
+  const server = { pxname: 'web', svname: 'slot1', type: '2', check_status: 'HANA' }
+  const text = csv(row({ ...server, check_duration: '18446744073709551615' }))
+  expect(parseStatistics(text)).toMatchObject([{ check: { status: 'HANA', tookMs: undefined } }])
+})
+
 test('text that is not `show stat` gives no servers, and missing columns are empty', () => {
   for (const text of [
     '',

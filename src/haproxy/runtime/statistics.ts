@@ -101,6 +101,9 @@ function statisticsOf(row: StatRow) {
   }
 }
 
+/** HAProxy writes -1 as an unsigned number if a result does not come from a check. */
+const NO_DURATION = '18446744073709551615'
+
 function checkOf(row: StatRow) {
   const [code, tookMs] = [row('check_code'), row('check_duration')]
   return {
@@ -108,7 +111,7 @@ function checkOf(row: StatRow) {
     status: row('check_status').replace(/^\* /, ''), // `* ` means: a check is running
     /** The HTTP status of the answer. Undefined without one. */
     code: code === '' ? undefined : numberIn(code),
-    tookMs: tookMs === '' ? undefined : numberIn(tookMs),
+    tookMs: tookMs === '' || tookMs === NO_DURATION ? undefined : numberIn(tookMs),
     /** HAProxy's message, for example `Connection refused`. */
     words: (row('last_chk') || row('check_desc')).slice(0, MESSAGE_LENGTH_MAX),
     failed: numberIn(row('chkfail')),
