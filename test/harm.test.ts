@@ -42,7 +42,10 @@ test('every host says the same about the users, and on_harm tells the start and 
     lines => lines.some(line => line.endsWith(`> users: ${headline}`)),
   )
   for (const agent of [lb, other, web])
-    expect((await tier.ask(agent, 'status')).split('\n')[0]).toBe(`${headline} (harm: users)`)
+    expect((await tier.ask(agent, 'status')).split('\n', 2)).toEqual([
+      `${headline} (harm: users)`,
+      expect.stringMatching(/^The trouble began \d+ s ago\. .*Pool api has no server in traffic/),
+    ])
   await expect(tier.ask(lb, 'doctor')).rejects.toThrow('lb-2 reports: Pool api has no server')
   expect(await tier.ask(lb, 'history', '--kind', 'harm')).toContain(
     'harm users: Pool api has no server.',
@@ -52,6 +55,11 @@ test('every host says the same about the users, and on_harm tells the start and 
   await eventually(
     () => linesOf(told),
     lines => lines.at(-1) === 'users > none: All is well.',
+  )
+
+  await tier.ask(lb, 'drain', 'web-1', '--force', '--reason', 'test')
+  expect(await tier.ask(web, 'status')).toMatch(
+    /^web-1 is drained by \w+@lb\S*; to undo: muster drain --undo web-1$/m,
   )
 })
 

@@ -1,4 +1,11 @@
-import { type AgentStatus, apiRequest, type CertificateReport, headlineOf } from '../api/index.ts'
+import {
+  type AgentStatus,
+  apiRequest,
+  type CertificateReport,
+  headlineOf,
+  type Verdict,
+} from '../api/index.ts'
+import { formatAge } from '../base/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
 import { formatOf, print, printJson } from './output.ts'
 import { formatTable, printable, printableLines, withoutQuoted } from './table.ts'
@@ -10,8 +17,29 @@ export async function runStatus(options: ApiOptions): Promise<void> {
   // An older agent does not know this path.
   const { verdict } = await apiRequest(socket, 'GET /v1/harm').catch(() => ({ verdict: undefined }))
   if (format === 'json') return printJson({ verdict, ...status })
-  const firstLine = verdict && printable(`${headlineOf(verdict)} (harm: ${verdict.harm})`)
-  print([firstLine, statusText(status)].filter(Boolean).join('\n\n'))
+  // A balancer's table of servers already shows the drains.
+  const drains = status.balancer === undefined && (await ownDrainsText(socket, status.node))
+  print([verdict && verdictText(verdict), statusText(status), drains].filter(Boolean).join('\n\n'))
+}
+
+/** Returns the headline, and below it the cause and its time. */
+function verdictText(verdict: Verdict): string {
+  const { harm, detail, sinceMs } = verdict
+  const began = sinceMs && `The trouble began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
+  const lines = [`${headlineOf(verdict)} (harm: ${harm})`, `${began ?? ''} ${detail}`.trim()]
+  return lines.filter(Boolean).map(printable).join('\n')
+}
+
+/** Asks the balancers whether an operator has drained servers of this node. */
+async function ownDrainsText(socket: string, node: string): Promise<string> {
+  // The request fails if no balancer is alive.
+  const { drains } = await apiRequest(socket, 'GET /v1/drains').catch(() => ({ drains: [] }))
+  const own = drains.filter(({ server }) => server === node || server.startsWith(`${node}:`))
+  const lines = own.map(({ server, by, pool }) => {
+    const undo = `muster drain --undo ${server}${pool === undefined ? '' : ` --pool ${pool}`}`
+    return printable(`${server} is drained by ${by}; to undo: ${undo}`)
+  })
+  return lines.join('\n')
 }
 
 export function statusText(status: AgentStatus): string {

@@ -35,7 +35,8 @@ const CAUSES: Readonly<Partial<Record<Code, Sentence>>> = {
   'haproxy-down': 'HAProxy is {facts.balancer.haproxy}, so nothing is known of its servers',
   'requests-fail': 'No cause is known',
   'requests-queue': 'All servers of pool {name} have reached their max_connections',
-  'no-requests': 'No request arrives, after {warning.rate} a second before',
+  'no-requests':
+    'Until then, {warning.rate} requests a second arrived. The end of a load test looks the same',
 }
 const OWN_CERTIFICATE_CAUSE = 'The end date of {name} is {warning.until|utc}'
 

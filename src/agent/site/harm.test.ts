@@ -105,7 +105,7 @@ test('a busy site that suddenly gets no requests is a harm, unless another balan
   expect(busy(30, { requests: 0 })).toBe('users: Users may not reach the site. lb gets no requests.')
   busy(1, { requests: 1 }) // a scanner
   expect(busy(900, { requests: 0 })).toMatch(/^users/)
-  expect(busy(3)).toBe('none: Users may have been affected. It is over.')
+  expect(busy(3)).toBe('none: lb got no requests. It is over.')
   expect(moved(5, { requests: 0, otherRate: 100 })).toBe('none: All is well.')
   expect(quiet(5, { requests: 0 })).toBe('none: All is well.')
 })

@@ -47,8 +47,12 @@ export function verdictOf(all: readonly NamedHarm[]): Verdict {
       detail: past && `${past} Users were not affected.`,
       sinceMs,
     }
-  const felt = tallyText(affected, hasOthers) || 'Users may have been affected'
-  return { harm, trouble: `${felt}.`, users: 'It is over.', detail: past, sinceMs }
+  const over = { harm, users: 'It is over.', sinceMs }
+  const tally = tallyText(affected, hasOthers)
+  if (tally !== '') return { ...over, trouble: `${tally}.`, detail: past }
+  // HAProxy cannot count some effects, such as those of a missing certificate.
+  const cause = trouble || 'There was a trouble'
+  return { ...over, trouble: `${cause}.`, detail: 'Users may have been affected.' }
 }
 
 function worstFirst(a: BalancerHarm, b: BalancerHarm): number {
