@@ -363,5 +363,5 @@ test.concurrent('a node that was down during a key change is named in one line b
   const socket = join(ring.directory, 'stays.1/r/agent.sock')
   const doctor = new Part([process.execPath, MUSTER, 'doctor', `-socket=${socket}`])
   expect(await doctor.exited).toBe(1)
-  expect(doctor.output).toContain('uses a gossip key that this node does not have')
+  expect(doctor.output).toContain('uses a ring key that this node does not have')
 })

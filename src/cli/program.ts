@@ -43,6 +43,7 @@ export function program(): Command {
     .version(VERSION, '-v, --version', 'print the version')
     .helpOption('-h, --help', 'print this help')
   muster.helpCommand('help [command]', 'print this help, or the help of a command')
+  for (const command of API_COMMANDS) addCommand(muster, command)
   addRunAgentCommand(
     muster,
     'agent',
@@ -50,7 +51,7 @@ export function program(): Command {
     'muster agent -node web-1 -bind 10.0.0.5 -tag role=backend -join 10.0.0.2',
   )
   addRunAgentCommand(muster, 'up', 'run everything in ./muster.yaml, in the foreground', 'muster up')
-  for (const command of [...CLUSTER_COMMANDS, ...API_COMMANDS]) addCommand(muster, command)
+  for (const command of CLUSTER_COMMANDS) addCommand(muster, command)
   for (const [usage, description] of Object.entries(HELP_ONLY))
     muster.command(usage).description(description).helpOption(false)
   addCompletionCommand(muster)

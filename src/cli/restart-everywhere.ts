@@ -100,6 +100,7 @@ export async function restartEverywhere(
     printMessage(`not restarted, so the old version still runs there: ${joinNames(unchanged())}`)
   if (!isComplete && !signal.aborted) {
     await warnIfPoolIsEmpty(target.socket, pools)
+    printMessage('after a crash, a host starts the version that is in place there')
     printMessage(
       `to go back: put the old version in place on all hosts, then muster restart ${printable(service)} --everywhere`,
     )

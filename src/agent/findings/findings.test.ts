@@ -374,7 +374,7 @@ const CASES: readonly FoundCase[] = [
     'key-mismatch',
     'wrong',
     { cluster: { ...CLUSTER, warnings: [KEY] } },
-    /^web-2 \(10\.0\.0\.7\) uses a gossip key that this node does not have/,
+    /^web-2 \(10\.0\.0\.7\) uses a ring key that this node does not have/,
   ],
   [
     'failed',
@@ -627,7 +627,7 @@ const CASES: readonly FoundCase[] = [
     cluster({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
     /^lb-1 is likely cut off by the network: 2 members failed together \(web-2 and web-3\)$/,
   ],
-  ['key-mismatch', 'wrong', cluster({ warnings: [KEY] }), /^web-2 \(10\.0\.0\.7\) uses a gossip key/],
+  ['key-mismatch', 'wrong', cluster({ warnings: [KEY] }), /^web-2 \(10\.0\.0\.7\) uses a ring key/],
   [
     'mass-disappearance',
     'wrong',

@@ -77,8 +77,10 @@ const COMPUTED_FIELDS: Readonly<Record<string, (c: Case) => unknown>> = {
   },
   poolSummaries: ({ facts }) =>
     facts.pools.map(pool => sentenceOf({ code: 'pool-well', about: { facts, name: pool.name, pool } })),
-  readyServices: ({ facts }) =>
-    facts.services.filter(one => one.state === 'ready' && one.name !== 'haproxy').map(one => one.name),
+  readyServices: ({ facts }) => {
+    const ready = facts.services.filter(one => one.state === 'ready' && one.name !== 'haproxy')
+    return [...new Set(ready.map(one => one.name))] // during a restart, a service has two instances
+  },
   recentDrift,
   driftOutcome: c => {
     const drift = recentDrift(c)

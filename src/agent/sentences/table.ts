@@ -17,7 +17,7 @@ const RESTARTED =
   '{trafficText}: {servicePhrase} ended and was started again {service.stateAgeMs} ago[: {service.failure}], {service.restarts|restart} so far[ ({pause})]'
 const DRAINED = '{name} was drained by {drain.by} {drain.since|ago}[ ({drain.reason|quoted})]'
 const OTHER_KEY =
-  'uses a gossip key that this node does not have. All hosts need the same `encrypt` in muster.yaml, or the same keyring file. To compare: muster keys -list. Correct the wrong one, then restart its agent'
+  'uses a ring key that this node does not have. All hosts need the same `encrypt` in muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), or the same keyring file. To compare: muster keys -list. Correct the wrong one, then restart its agent'
 const POOL = 'pool {name} has {pool.ready} of {pool.servers|server} in traffic[ on {otherBalancer}]'
 const UNTIL = '{until|utc}[; {orderedBy} renews it now]'
 const NEXT_ORDER = '[. The next order is in {retryInMs}]'
@@ -220,7 +220,7 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
   'no-pool': 'its pool is not in the configuration any more',
   'checks-pass': "HAProxy's checks pass again",
   'checks-fail': "HAProxy's checks fail",
-  maintenance: 'it is in maintenance (MAINT) in HAProxy',
+  maintenance: 'it is not switched on in HAProxy yet (MAINT)',
   'not-placed': 'HAProxy does not have it yet',
 
   'asked-to-stop': 'asked to stop',
@@ -281,7 +281,7 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
   'requests-queue':
     'all servers of pool {pool} have reached their max_connections, and its queue has {queued|request}; add servers, or raise max_connections',
   'no-requests':
-    'no request arrives, after {rate} a second before; check DNS, the firewall and the network in front of the balancers',
+    'requests have stopped: there were {rate} a second. Unless a load test has ended, check DNS, the firewall and the network in front of the balancers',
   'other-balancer': '{balancer} reports: {trouble}',
 
   'certificate-valid':
