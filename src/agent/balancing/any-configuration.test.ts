@@ -62,7 +62,9 @@ test('the examples of docs/sites.md are valid configurations', async () => {
   for (const name of ['shop.pem', 'blog.pem']) copyFileSync(certificate, join(directory, name))
   for (const example of examples) {
     writeFileSync(file, example)
-    expect(await complaintsOfHaproxy(), example).toEqual([0, []])
+    // For `tls.hosts`, HAProxy needs files that only a running agent makes. See test/https.test.ts.
+    if (example.includes('hosts:')) loadConfig({ files: [{ kind: 'file', path: file }] })
+    else expect(await complaintsOfHaproxy(), example).toEqual([0, []])
   }
 })
 
