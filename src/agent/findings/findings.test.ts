@@ -72,6 +72,12 @@ const CASES: readonly FoundCase[] = [
     /somebody set it to MAINT in HAProxy by hand, 5 s ago, left alone/,
   ],
   [
+    'not-placed',
+    'wrong',
+    server({ state: 'down', status: 'MAINT', reason: 'announced ready' }),
+    /^web-2 is not in HAProxy yet for pool web/,
+  ],
+  [
     'drift',
     'ok',
     server({ drift: { outcome: 'restored', agoMs: 5_000 } }),
@@ -240,7 +246,7 @@ const CASES: readonly FoundCase[] = [
     'check-answer',
     'wrong',
     check({ status: 'L7RSP', words: 'Layer7 invalid response' }),
-    /does not match the check: Layer7 invalid response/,
+    /HAProxy reports: Layer7 invalid response/,
   ],
   [
     'recovering',

@@ -111,6 +111,8 @@ function hasErrors(c: Case): boolean {
 function isChangedByHand({ server }: Case): boolean {
   const stateInHaproxy = haproxyState(server)
   if (server?.state === 'maint' || server?.state === 'entering') return false // Muster did it
+  // A new server is in maintenance for a moment, until Muster switches it on.
+  if (server?.state === 'down' && server.drift === undefined) return false
   return stateInHaproxy === 'maint' || (stateInHaproxy === 'drain' && server?.state !== 'drain')
 }
 
@@ -153,7 +155,8 @@ const isLeaving = ({ server }: Case) => server?.state === 'drain' || server?.sta
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'held-out'
 /** True if no member announces the server. */
 const isUnclaimed = ({ server }: Case) => server?.why?.startsWith('unclaimed') === true
-const isInHaproxy = ({ server }: Case) => server?.status !== undefined
+const isInHaproxy = ({ server }: Case) =>
+  server?.status !== undefined && haproxyState(server) !== 'maint'
 /** True if the server is still down, but its last check did not fail. */
 const isRecovering = (c: Case) =>
   c.server?.state === 'down' && isInHaproxy(c) && failedCheckCode(c) === undefined
