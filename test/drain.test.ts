@@ -173,7 +173,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
     'test',
   )
   expect(empty.exit, empty.stderr).toBe(0)
-  expect(empty.stderr).toContain('web-11 is drained: nothing is left on lb-1')
+  expect(empty.stderr).toContain('web-11 is drained: no request is open on lb-1')
   const { drains } = await apiRequest(socketOf(balancer), 'GET /v1/drains')
   expect(drains).toMatchObject([{ server: 'web-11', forced: true, reason: 'test', done: true }])
 })
@@ -206,7 +206,7 @@ test.concurrent('a waiting muster drain says that the drain stays in force while
   expect(draining.child.exitCode).toBe(null)
   tunnel.destroy()
   expect(await draining.exited).toBe(0)
-  expect(draining.output).toContain('web-11 is drained: nothing is left on lb-1')
+  expect(draining.output).toContain('web-11 is drained: no request is open on lb-1')
 })
 
 test.concurrent('muster leave is refused for the last server and the last balancer unless forced, is recorded in the journal, and SIGTERM is never refused', async () => {
@@ -273,7 +273,7 @@ test.concurrent('a balancer confirms the drain of its own service, also with a r
   for (const one of [first, second]) await untilReady(one, ['lb-3', 'web-11'])
   const drained = await muster(first, 'drain', 'web-11', '--reason', 'by way of serf')
   expect(drained.exit, drained.stderr).toBe(0)
-  expect(drained.stderr).toContain('nothing is left on')
+  expect(drained.stderr).toContain('no request is open on')
   for (const one of [first, second])
     expect(await stateOn(one, 'web-11')).toMatchObject({
       state: 'drain',

@@ -44,7 +44,7 @@ test('every host says the same about the users, and on_harm tells the start and 
   for (const agent of [lb, other, web])
     expect((await tier.ask(agent, 'status')).split('\n', 2)).toEqual([
       `${headline} (harm: users)`,
-      expect.stringMatching(/^The trouble began \d+ s ago\. .*Pool api has no server in traffic/),
+      expect.stringMatching(/^It began \d+ [sm] ago\. .*Pool api has no server in traffic/),
     ])
   await expect(tier.ask(lb, 'doctor')).rejects.toThrow('lb-2 reports: Pool api has no server')
   expect(await tier.ask(lb, 'history', '--kind', 'harm')).toContain(
@@ -59,7 +59,7 @@ test('every host says the same about the users, and on_harm tells the start and 
 
   await tier.ask(lb, 'drain', 'web-1', '--force', '--reason', 'test')
   expect(await tier.ask(web, 'status')).toMatch(
-    /^web-1 is drained by \w+@lb\S*; to undo: muster drain --undo web-1$/m,
+    /^This host is drained\. To undo: muster drain --undo web-1\nSERVER .*\nweb-1 +all .* test$/m,
   )
 })
 

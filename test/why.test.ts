@@ -409,6 +409,10 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     ),
   ).toBe(0)
 
+  expect(await tier.ask(a['a10'] as TierAgent, 'status')).toMatch(
+    /^app +ready +\d+ +was started again \d+ [sm] ago, after: killed by SIGKILL/m,
+  )
+
   expect(await says(lb, 'web', /^pool web has \d of 10 servers in traffic: a\d+ (is|has been) /)).toBe(
     1,
   )

@@ -11,6 +11,7 @@ import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
 import { type Balancing, haproxyProcessOf } from './balancing/balancing.ts'
 import { certificateReport } from './certificates/report.ts'
+import { RECENT_MS } from './findings/rules.ts'
 import { toSentence } from './sentences/to-sentence.ts'
 import { quickReport } from './why/report.ts'
 import type { Sources } from './why/sources.ts'
@@ -31,7 +32,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
   // Only a real Serf agent (`engine: serf`) reports `none`, which is not counted.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
-  const services = supervisor.services().map(serviceReport)
+  const services = supervisor.services().map(one => serviceReport(one, sources.clock.wallMs()))
   // `muster doctor` shows problems with labels, too, but does not fail because of them.
   const isShown = (one: (typeof findings)[number]) => isWarning(one) || one.code === 'container-labels'
   const warnings = findings.filter(isShown).map(({ sentence }) => sentence)
@@ -44,12 +45,19 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
 }
 
 /** In reports, `why` is a code with fields, and `reason` is its sentence. */
-function serviceReport(service: ServiceStatus): ServiceReport {
+function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   const { name, state, pid, restarts, endpoint, spec, difference } = service
   // Without another reason, report an outdated configuration.
-  const why = service.reason ?? (difference && ({ code: `service-${difference}` } as const))
+  const outdated = difference && ({ code: `service-${difference}` } as const)
+  const why = service.reason ?? outdated ?? recentCrashOf(service, nowMs)
   const reason = why && toSentence(why)
   return { name, state, restarts, pid, pool: endpoint?.pool, port: spec.port, reason, why }
+}
+
+function recentCrashOf({ state, since, failure }: ServiceStatus, nowMs: number) {
+  const agoMs = Math.max(0, nowMs - since)
+  if (state !== 'ready' || failure === undefined || agoMs > RECENT_MS) return undefined
+  return { code: 'service-restarted', agoMs, failure: toSentence(failure.reason) } as const
 }
 
 /** @param missing servers that are not in HAProxy, because their services are not ready */

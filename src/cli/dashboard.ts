@@ -47,7 +47,9 @@ function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey
   const target = formatAddress(fromThisHost(address))
   return [
     use,
-    ...(isInContainer ? [`If it does not open, publish the port: -p 127.0.0.1:${port}:${port}`] : []),
+    ...(isInContainer
+      ? [`If the link does not open, publish the port: -p 127.0.0.1:${port}:${port}`]
+      : []),
     '',
     origin === undefined ? 'From another computer:' : 'Without HAProxy, from another computer:',
     `  ssh -N -L ${localPort}:${target} ${isInContainer ? 'HOST' : `${userName()}@${ip}`}`,

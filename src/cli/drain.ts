@@ -119,7 +119,7 @@ function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): strin
   if (problem !== undefined)
     return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`
   const balancers = joinNames(drain.balancers.map(({ name }) => name))
-  if (drain.done) return `${server} is drained: nothing is left on ${balancers}; ${hint}`
+  if (drain.done) return `${server} is drained: no request is open on ${balancers}; ${hint}`
   return `${server} stays drained, but is not empty: ${progressText(drain)}; ${hint}`
 }
 

@@ -34,6 +34,8 @@ export async function runInit(typed: TypedOptions): Promise<void> {
   const hasHttps = isStarted && setup.domain.length > 0 && (await waitForCertificates(socketOf({})))
   if (setup.balancer)
     printMessage(`the site: ${hasHttps ? `https://${setup.domain[0]}/` : siteUrl(setup)}`)
+  if (hasHttps)
+    printMessage(`HTTP answers, too. To redirect it, set redirect_to_https in ${CONFIG_FILE}`)
   const command = nextCommand(isBroken ? { ...setup, run: undefined } : setup)
   const next = `${process.env['SUDO_USER'] ? 'sudo ' : ''}${command}`
   if (formatOf(typed) === 'json') return printJson({ config: CONFIG_FILE, notes, isStarted, next })

@@ -100,7 +100,9 @@ export async function restartEverywhere(
     printMessage(`not restarted, so the old version still runs there: ${joinNames(unchanged())}`)
   if (!isComplete && !signal.aborted) {
     await warnIfPoolIsEmpty(target.socket, pools)
-    printMessage('after a crash, a host starts the version that is in place there')
+    printMessage(
+      'warning: if the service crashes on a host, it starts from the files there, which may be the new version',
+    )
     printMessage(
       `to go back: put the old version in place on all hosts, then muster restart ${printable(service)} --everywhere`,
     )

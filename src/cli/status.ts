@@ -7,8 +7,11 @@ import {
 } from '../api/index.ts'
 import { formatAge } from '../base/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
+import { drainsText } from './drain-text.ts'
 import { formatOf, print, printJson } from './output.ts'
 import { formatTable, printable, printableLines, withoutQuoted } from './table.ts'
+
+const DRAINS_MS_MAX = 3_000
 
 export async function runStatus(options: ApiOptions): Promise<void> {
   const format = formatOf(options)
@@ -17,29 +20,27 @@ export async function runStatus(options: ApiOptions): Promise<void> {
   // An older agent does not know this path.
   const { verdict } = await apiRequest(socket, 'GET /v1/harm').catch(() => ({ verdict: undefined }))
   if (format === 'json') return printJson({ verdict, ...status })
+  print([verdict && verdictText(verdict), statusText(status)].filter(Boolean).join('\n\n'))
   // A balancer's table of servers already shows the drains.
-  const drains = status.balancer === undefined && (await ownDrainsText(socket, status.node))
-  print([verdict && verdictText(verdict), statusText(status), drains].filter(Boolean).join('\n\n'))
+  if (status.balancer === undefined) await printOwnDrains(socket, status.node)
 }
 
-/** Returns the headline, and below it the cause and its time. */
+/** Returns the headline, and below it the details. */
 function verdictText(verdict: Verdict): string {
-  const { harm, detail, sinceMs } = verdict
-  const began = sinceMs && `The trouble began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
-  const lines = [`${headlineOf(verdict)} (harm: ${harm})`, `${began ?? ''} ${detail}`.trim()]
+  const { harm, users, detail, sinceMs } = verdict
+  const isAllWell = users === '' || sinceMs === undefined
+  const began = isAllWell ? '' : `It began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
+  const lines = [`${headlineOf(verdict)} (harm: ${harm})`, `${began} ${detail}`.trim()]
   return lines.filter(Boolean).map(printable).join('\n')
 }
 
-/** Asks the balancers whether an operator has drained servers of this node. */
-async function ownDrainsText(socket: string, node: string): Promise<string> {
-  // The request fails if no balancer is alive.
-  const { drains } = await apiRequest(socket, 'GET /v1/drains').catch(() => ({ drains: [] }))
-  const own = drains.filter(({ server }) => server === node || server.startsWith(`${node}:`))
-  const lines = own.map(({ server, by, pool }) => {
-    const undo = `muster drain --undo ${server}${pool === undefined ? '' : ` --pool ${pool}`}`
-    return printable(`${server} is drained by ${by}; to undo: ${undo}`)
-  })
-  return lines.join('\n')
+/** Asks the balancers whether an operator has drained this node. */
+async function printOwnDrains(socket: string, server: string): Promise<void> {
+  const signal = AbortSignal.timeout(DRAINS_MS_MAX)
+  // Without an answer, the rest of the status is still right.
+  const list = await apiRequest(socket, 'GET /v1/drains', { server }, signal).catch(() => undefined)
+  if (list === undefined || list.drains.length === 0) return
+  print(`\nThis host is drained. To undo: muster drain --undo ${server}\n${drainsText(list)}`)
 }
 
 export function statusText(status: AgentStatus): string {

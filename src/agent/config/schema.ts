@@ -175,7 +175,7 @@ export const FileSchema = z.strictObject({
   stop_timeout: duration
     .optional()
     .describe(
-      'Maximum time for the whole stop of the agent: open requests get half of it, then services get a third to end. ' +
+      'Maximum time for the whole stop of the agent: open requests get up to half of it, then services get a third to end. ' +
         'Set it below the time after which the service manager kills, in a container below its `stop_grace_period`. Default: no maximum.',
     ),
   state_dir: path.prefault('/var/lib/muster').describe('Files that must survive a restart.'),

@@ -30,7 +30,7 @@ interface LeavingDeps {
   readonly serf: Engine
   readonly tags: Pick<NodeTags, 'drain' | 'withdraw'>
   readonly journal: Pick<Journal, 'append'>
-  /** If the whole agent stops: when it ends all drains, ms of the clock. May be infinite. */
+  /** When the stopping agent ends all drains, ms of the clock, or Infinity. Undefined: it does not stop. */
   readonly drainsEndAtMs: () => number | undefined
 }
 

@@ -14,6 +14,8 @@ export type CodedMessage =
   | NonNullable<CertificateMessage['also']>
   /** An earlier agent started the service, or its configuration has changed or is gone. */
   | { readonly code: 'service-adopted' | 'service-changed' | 'service-gone' }
+  /** The service is ready again after a recent crash. */
+  | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
 
 /** How far the replacement of a service is. */
 export type Rollout =

@@ -34,7 +34,7 @@ export const CHECKS = {
   'check-tls': `TLS fails: {server.check.words}${FAILED_CHECKS}`,
   'check-answer': [
     `{server.address} does not give the answer that the check expects ({expectedAnswer})${FAILED_CHECKS}`,
-    `the answer to {checkRequest} does not match the check: {server.check.words}${FAILED_CHECKS}`,
+    `HAProxy reports: {server.check.words}${FAILED_CHECKS}`,
     '{checkRequest}: {server.probe.problem}',
   ],
   'check-socket': `HAProxy cannot make a connection: {server.check.words}${FAILED_CHECKS}`,
@@ -220,7 +220,7 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
   'no-pool': 'its pool is not in the configuration any more',
   'checks-pass': "HAProxy's checks pass again",
   'checks-fail': "HAProxy's checks fail",
-  maintenance: 'it is not switched on in HAProxy yet (MAINT)',
+  maintenance: 'it is switched off in HAProxy (MAINT)',
   'not-placed': 'HAProxy does not have it yet',
 
   'asked-to-stop': 'asked to stop',
@@ -238,6 +238,7 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
     'stopped, because it was not ready within {timeoutMs}[: {problem}][; its output: {line|quoted}]',
   'port-taken': 'waits for port {port}, which {holder} still has',
   'service-adopted': 'kept running while there was no agent',
+  'service-restarted': 'was started again {agoMs} ago, after: {failure}',
   'service-changed': 'will be drained and restarted',
   'service-gone': 'not in the configuration any more; it will be drained and stopped',
 
@@ -281,7 +282,7 @@ export const REASONS: Readonly<Record<CodedMessage['code'], Sentence>> = {
   'requests-queue':
     'all servers of pool {pool} have reached their max_connections, and its queue has {queued|request}; add servers, or raise max_connections',
   'no-requests':
-    'requests have stopped: there were {rate} a second. Unless a load test has ended, check DNS, the firewall and the network in front of the balancers',
+    'no requests arrive; before, {rate} arrived each second. Unless a load test has ended, check DNS, the firewall and the network in front of the balancers',
   'other-balancer': '{balancer} reports: {trouble}',
 
   'certificate-valid':

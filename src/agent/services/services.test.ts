@@ -159,8 +159,8 @@ test('when the agent stops, a drain in progress continues, and the replacement i
 test('a stopping agent logs after a second what it waits for, and how to stop it now', async () => {
   const { host: services } = await host(service('w1', 'a'))
   left = 1
-  const stopped = services.stopAll({ drain: true, forceStop: NEVER, drainMsMax: 4_000 })
-  const progress = /^waiting at most [1-3]s for 1 open request on lb; to stop now, press Ctrl-C again/
+  const stopped = services.stopAll({ drain: true, forceStop: NEVER, drainMsMax: 20_000 })
+  const progress = /^waiting at most 1?\ds for 1 open request on lb; to stop now, press Ctrl-C again/
   await vi.waitFor(() => expect(logged).toContainEqual(expect.stringMatching(progress)), PATIENT)
   left = 0
   await stopped

@@ -249,7 +249,7 @@ export class HostServices {
     readonly drainMsMax?: number | undefined
   }): Promise<void> {
     this.#drainsEndAtMs = this.#deps.clock.nowMs() + drainMsMax
-    const turnMs = Math.min(TURN_MS, drainMsMax / 2)
+    const turnMs = Math.min(TURN_MS, drainMsMax / 2) // the other half is for open requests
     const draining = drain ? { drainer: this.#leavingServices, turnMs } : {}
     await stopOrKill(this.#deps.supervisor, { owner: 'configuration' }, forceStop, draining)
   }

@@ -36,7 +36,7 @@ const CAUSES: Readonly<Partial<Record<Code, Sentence>>> = {
   'requests-fail': 'No cause is known',
   'requests-queue': 'All servers of pool {name} have reached their max_connections',
   'no-requests':
-    'Until then, {warning.rate} requests a second arrived. The end of a load test looks the same',
+    'Before, {warning.rate} requests arrived each second. The end of a load test looks the same',
 }
 const OWN_CERTIFICATE_CAUSE = 'The end date of {name} is {warning.until|utc}'
 

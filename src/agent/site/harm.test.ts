@@ -145,3 +145,16 @@ test('the headline says how long HAProxy was frozen, although each reading has w
   })
   expect(verdictOf([{ ...own, balancer: 'lb' }]).trouble).toBe('No request got through for 25 s.')
 })
+
+test('the wait of a new site for its first certificate affects no user', () => {
+  const tracker = new HarmTracker()
+  const about = { facts, name: 'example.org', warning: { code: 'certificate-missing' } }
+  const missing = troublesOf([{ code: 'certificate', severity: 'wrong', about } as Finding])
+  const quiet = { atMs: 1e12, node: 'lb', waitingPools: [], hasUnheardBalancer: false, newFailures: 0 }
+  const judge = (troubles: typeof missing, emptyPools: string[]) =>
+    headlineOf(verdictOf([{ ...tracker.judge({ ...quiet, troubles, emptyPools }), balancer: 'lb' }]))
+  judge(missing, ['web'])
+  expect(judge([], [])).toBe('All is well.')
+  expect(judge(missing, [])).toContain('Browsers refuse that name.')
+  expect(judge([], [])).toBe('The certificate for example.org was missing. It is over.')
+})

@@ -224,7 +224,8 @@ export class HarmTracker {
       silent: has('no-requests'),
       failing: has('requests-fail') || observed.newFailures > 0,
       queue: has('requests-queue'),
-      'no-certificate': has('certificate-missing'),
+      // A new site waits for its first certificate and its first server. It has no users yet.
+      'no-certificate': has('certificate-missing') && observed.emptyPools.length === 0,
       idle: observed.emptyPools.length > 0,
       unsure: observed.hasUnheardBalancer,
       slow: observed.troubles.some(({ finding }) => finding.code === 'slow'),

@@ -51,7 +51,7 @@ export function verdictOf(all: readonly NamedHarm[]): Verdict {
   const tally = tallyText(affected, hasOthers)
   if (tally !== '') return { ...over, trouble: `${tally}.`, detail: past }
   // HAProxy cannot count some effects, such as those of a missing certificate.
-  const cause = trouble || 'There was a trouble'
+  const cause = trouble || 'Something was wrong'
   return { ...over, trouble: `${cause}.`, detail: 'Users may have been affected.' }
 }
 
