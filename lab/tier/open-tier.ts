@@ -63,7 +63,7 @@ export async function openTier(
   return tier
 }
 
-/** Asks the site until every server has answered. */
+/** Asks the site until every server has answered. Then waits for the API of the balancer's agent. */
 async function allServe(tier: DemoTier, clock: Clock, signal: AbortSignal): Promise<void> {
   const missing = new Set(tier.servers.map(server => server.name))
   while (missing.size > 0) {
@@ -73,4 +73,6 @@ async function allServe(tier: DemoTier, clock: Clock, signal: AbortSignal): Prom
     )
     if (typeof name !== 'string' || !missing.delete(name)) await sleep(clock, 30, signal)
   }
+  // HAProxy can serve before its agent has finished its start.
+  while (!(await tier.balancerAgent.status().catch(() => undefined))) await sleep(clock, 30, signal)
 }
