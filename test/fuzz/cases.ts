@@ -110,6 +110,7 @@ function heapBytes(): number {
   setFlagsFromString('--expose_gc')
   const collect = runInNewContext('gc') as () => void
   collect()
+  collect() // V8 frees buffers in the background, and the next collection waits for that
   const { heapUsed, arrayBuffers } = process.memoryUsage()
   return heapUsed + arrayBuffers
 }
