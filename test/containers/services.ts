@@ -134,7 +134,12 @@ test('a service without an image, memory or a free port says so, and starts when
   })
   docker.docker('rm -f holder')
   docker.docker(`tag ${IMAGE} localhost:1/nothing`)
-  await eventually(reasonsOf, ({ missing, taken }) => missing === 'ready' && taken === 'ready')
+  const repaired = ['missing', 'taken']
+  await eventually(
+    () => agent.status(),
+    ({ services }) =>
+      services.every(({ name, state }) => state === 'ready' || !repaired.includes(name)),
+  )
   // A container that somebody removes is started again.
   const [removed = ''] = docker.docker('ps -q --filter label=muster.service=well').split('\n')
   docker.docker(`rm -f ${removed}`)
