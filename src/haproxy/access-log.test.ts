@@ -56,7 +56,8 @@ test('no request can fake a line or a field of the access log, or write its quer
     '*',
     '/\xff',
   ]
-  for (const target of targets) await send(port, `GET ${target} HTTP/1.1\r\nHost: x\r\n\r\n`)
+  // With another method, newer versions of HAProxy refuse the target `*`.
+  for (const target of targets) await send(port, `OPTIONS ${target} HTTP/1.1\r\nHost: x\r\n\r\n`)
   await until(() => log.lines().length >= before + targets.length)
   const found = log.lines().slice(before)
   expect(found).toHaveLength(targets.length)
