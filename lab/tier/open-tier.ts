@@ -73,6 +73,6 @@ async function allServe(tier: DemoTier, clock: Clock, signal: AbortSignal): Prom
     )
     if (typeof name !== 'string' || !missing.delete(name)) await sleep(clock, 30, signal)
   }
-  // HAProxy can serve before its agent has finished its start.
+  // HAProxy can serve before its agent has started. The caller's deadline ends this wait.
   while (!(await tier.balancerAgent.status().catch(() => undefined))) await sleep(clock, 30, signal)
 }

@@ -11,8 +11,8 @@ import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
 import { type Balancing, haproxyProcessOf } from './balancing/balancing.ts'
 import { certificateReport } from './certificates/report.ts'
-import { RECENT_MS } from './findings/rules.ts'
 import { toSentence } from './sentences/to-sentence.ts'
+import { recentFailureOf } from './why/local-facts.ts'
 import { quickReport } from './why/report.ts'
 import type { Sources } from './why/sources.ts'
 
@@ -47,16 +47,17 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
 /** In reports, `why` is a code with fields, and `reason` is its sentence. */
 function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   const { name, state, pid, restarts, endpoint, spec, difference } = service
-  // Without another reason, report an outdated configuration.
+  // Without another reason, report an outdated configuration or a recent crash.
   const outdated = difference && ({ code: `service-${difference}` } as const)
   const why = service.reason ?? outdated ?? recentCrashOf(service, nowMs)
   const reason = why && toSentence(why)
   return { name, state, restarts, pid, pool: endpoint?.pool, port: spec.port, reason, why }
 }
 
-function recentCrashOf({ state, since, failure }: ServiceStatus, nowMs: number) {
-  const agoMs = Math.max(0, nowMs - since)
-  if (state !== 'ready' || failure === undefined || agoMs > RECENT_MS) return undefined
+function recentCrashOf(service: ServiceStatus, nowMs: number) {
+  const agoMs = Math.max(0, nowMs - service.since)
+  const failure = recentFailureOf(service, agoMs)
+  if (service.state !== 'ready' || failure === undefined) return undefined
   return { code: 'service-restarted', agoMs, failure: toSentence(failure.reason) } as const
 }
 

@@ -5,12 +5,13 @@ import {
   headlineOf,
   type Verdict,
 } from '../api/index.ts'
-import { formatAge } from '../base/index.ts'
+import { formatAge, messageOf } from '../base/index.ts'
 import { type ApiOptions, socketOf } from './api-options.ts'
 import { drainsText } from './drain-text.ts'
-import { formatOf, print, printJson } from './output.ts'
+import { formatOf, print, printJson, printMessage } from './output.ts'
 import { formatTable, printable, printableLines, withoutQuoted } from './table.ts'
 
+/** The time limit for the answer of the balancers. */
 const DRAINS_MS_MAX = 3_000
 
 export async function runStatus(options: ApiOptions): Promise<void> {
@@ -37,8 +38,10 @@ function verdictText(verdict: Verdict): string {
 /** Asks the balancers whether an operator has drained this node. */
 async function printOwnDrains(socket: string, server: string): Promise<void> {
   const signal = AbortSignal.timeout(DRAINS_MS_MAX)
-  // Without an answer, the rest of the status is still right.
-  const list = await apiRequest(socket, 'GET /v1/drains', { server }, signal).catch(() => undefined)
+  const list = await apiRequest(socket, 'GET /v1/drains', { server }, signal).catch(
+    (failure: unknown) =>
+      printMessage(printable(`cannot find out whether this host is drained: ${messageOf(failure)}`)),
+  )
   if (list === undefined || list.drains.length === 0) return
   print(`\nThis host is drained. To undo: muster drain --undo ${server}\n${drainsText(list)}`)
 }

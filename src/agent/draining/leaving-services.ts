@@ -30,7 +30,10 @@ interface LeavingDeps {
   readonly serf: Engine
   readonly tags: Pick<NodeTags, 'drain' | 'withdraw'>
   readonly journal: Pick<Journal, 'append'>
-  /** When the stopping agent ends all drains, ms of the clock, or Infinity. Undefined: it does not stop. */
+  /**
+   * Returns undefined unless the agent is stopping. Then it returns the time at which the agent ends
+   * all drains: ms of the clock, or Infinity.
+   */
   readonly drainsEndAtMs: () => number | undefined
 }
 

@@ -155,11 +155,11 @@ const isLeaving = ({ server }: Case) => server?.state === 'drain' || server?.sta
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'held-out'
 /** True if no member announces the server. */
 const isUnclaimed = ({ server }: Case) => server?.why?.startsWith('unclaimed') === true
-const isInHaproxy = ({ server }: Case) =>
-  server?.status !== undefined && haproxyState(server) !== 'maint'
+/** True if HAProxy has the server, and it is not in maintenance. */
+const isPlaced = ({ server }: Case) => server?.status !== undefined && haproxyState(server) !== 'maint'
 /** True if the server is still down, but its last check did not fail. */
 const isRecovering = (c: Case) =>
-  c.server?.state === 'down' && isInHaproxy(c) && failedCheckCode(c) === undefined
+  c.server?.state === 'down' && isPlaced(c) && failedCheckCode(c) === undefined
 /** True if a drained server still gets traffic, because its pool has no other live server. */
 const isDrainSuspended = ({ drain }: Case) => drain?.heldBack !== undefined
 const isStopBlocked = hasWarning('stop-waits')
@@ -208,7 +208,7 @@ export const RULES: readonly Rule[] = [
   ['flapping', 'wrong', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
   ['unclaimed', 'wrong', isUnclaimed],
   ['leaving', 'wished', c => isLeaving(c) && !isPaused(c) && !isUnclaimed(c) && c.drain === undefined],
-  ['not-placed', 'wrong', c => c.server?.state === 'down' && !isInHaproxy(c)],
+  ['not-placed', 'wrong', c => c.server?.state === 'down' && !isPlaced(c)],
   [failedCheckCode, 'wrong', c => c.server?.state === 'down'],
   ['recovering', 'ok', c => isRecovering(c) && haproxyState(c.server) === 'up'],
   ['recovering', 'wrong', c => isRecovering(c) && haproxyState(c.server) !== 'up'],

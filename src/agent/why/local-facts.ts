@@ -32,6 +32,11 @@ export async function localFacts(
   return { services, servers, pools: poolFacts(sources) }
 }
 
+/** Returns the last failure of a service, unless the service has been ready for long since then. */
+export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: number) {
+  return state === 'ready' && stateAgeMs > RECENT_MS ? undefined : failure
+}
+
 function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {
   const { name: node, ip } = sources.serf.local()
   const matches = ({ name, endpoint, owner }: ServiceStatus) => {
@@ -43,8 +48,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
   const factsOf = async (service: ServiceStatus): Promise<ServiceFacts> => {
     const { pid, reason, endpoint, lastLines } = service
     const stateAgeMs = Math.max(0, sources.clock.wallMs() - service.since)
-    const hasRecovered = service.state === 'ready' && stateAgeMs > RECENT_MS
-    const failure = hasRecovered ? undefined : service.failure
+    const failure = recentFailureOf(service, stateAgeMs)
     return {
       ...service,
       node,
