@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { loadConfig } from '../src/agent/config/index.ts'
-import { systemWorld } from '../src/agent/config/drivers/world.ts'
+import { loadConfig } from '../src/config/index.ts'
+import { systemWorld } from '../src/config/drivers/world.ts'
 
 const KEY = Buffer.alloc(32).toString('base64')
 

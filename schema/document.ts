@@ -1,6 +1,6 @@
 import * as z from 'zod'
-import { FileSchema } from '../src/agent/config/schema.ts'
-import { SETTINGS, variableOf } from '../src/agent/config/settings.ts'
+import { FileSchema } from '../src/config/schema.ts'
+import { SETTINGS, variableOf } from '../src/config/settings.ts'
 
 /** The part of JSON Schema that is read here. */
 export interface JsonSchema {

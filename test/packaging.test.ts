@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { part } from '../lab/tier/parts.ts'
-import { loadConfig } from '../src/agent/config/index.ts'
+import { loadConfig } from '../src/config/index.ts'
 
 const PACKAGING = resolve(import.meta.dirname, '../packaging')
 

@@ -14,8 +14,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { eventually } from '../lab/tier/parts.ts'
 import { linesOf, Tier, type TierAgent } from '../lab/tier/tier.ts'
-import { loadConfig, loadLastGood } from '../src/agent/config/index.ts'
-import { saveLastGood } from '../src/agent/config/last-good.ts'
+import { loadConfig, loadLastGood } from '../src/config/index.ts'
+import { saveLastGood } from '../src/config/last-good.ts'
 import { findAccount, silentLog } from '../src/base/index.ts'
 
 const NOBODY = findAccount('nobody') ?? { uid: 0, gid: 0, home: '' }

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { ConfigError } from '../../src/agent/config/problems.ts'
+import { ConfigError } from '../../src/config/problems.ts'
 import { LIFEGUARD, USUAL } from '../simulator/index.ts'
 import { type Flags, readScenario } from './scenario-source.ts'
 

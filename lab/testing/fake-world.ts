@@ -1,4 +1,4 @@
-import type { ConfigWorld } from '../../src/agent/config/index.ts'
+import type { ConfigWorld } from '../../src/config/index.ts'
 
 /**
  * A machine for tests. It has only the given files, by path, and one network interface, `eth0`.

@@ -3,7 +3,7 @@
  * lb-1 gives the answer.
  */
 import type { DrainReport, HistoryRecord, WhySeverity } from '../../src/api/index.ts'
-import type { Facts, MemberFacts, ServerFacts, ServiceFacts } from '../../src/agent/findings/facts.ts'
+import type { Facts, MemberFacts, ServerFacts, ServiceFacts } from '../../src/diagnostics/findings/facts.ts'
 import {
   CHECKS,
   type Code,
@@ -12,7 +12,7 @@ import {
   GUARDS,
   REASONS,
   SETTINGS,
-} from '../../src/agent/sentences/table.ts'
+} from '../../src/messages/table.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString()

@@ -1,9 +1,9 @@
 import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceReason, Supervisor } from '../supervisor/index.ts'
-import type { Balancing } from './balancing/balancing.ts'
-import type { Configuring } from './configuring/configuring.ts'
-import { otherBalancers } from './endpoints/balancers.ts'
+import type { Balancing } from './balancer/balancing.ts'
+import type { Configuring } from './apply/configuring.ts'
+import { otherBalancers } from '../cluster/tags/balancers.ts'
 import type { JournalWriter } from './journal/journal-writer.ts'
 import type { HostServices } from './services/services.ts'
 

@@ -26,9 +26,9 @@ import {
 } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
-import type { Balancing } from './balancing/balancing.ts'
-import type { AgentConfig } from './config/index.ts'
-import { otherBalancers } from './endpoints/balancers.ts'
+import type { Balancing } from './balancer/balancing.ts'
+import type { AgentConfig } from '../config/index.ts'
+import { otherBalancers } from '../cluster/tags/balancers.ts'
 
 interface DashboardDeps {
   readonly clock: Clock

@@ -9,12 +9,12 @@ import { formatAddress, VERSION } from '../base/index.ts'
 import { memberOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
-import { type Balancing, haproxyProcessOf } from './balancing/balancing.ts'
+import { type Balancing, haproxyProcessOf } from './balancer/balancing.ts'
 import { certificateReport } from './certificates/report.ts'
-import { toSentence } from './sentences/to-sentence.ts'
-import { recentFailureOf } from './why/local-facts.ts'
-import { quickReport } from './why/report.ts'
-import type { Sources } from './why/sources.ts'
+import { toSentence } from '../messages/to-sentence.ts'
+import { recentFailureOf } from '../diagnostics/why/local-facts.ts'
+import { quickReport } from '../diagnostics/why/report.ts'
+import type { Sources } from '../diagnostics/why/sources.ts'
 
 interface StatusDeps {
   readonly node: string

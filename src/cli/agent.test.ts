@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { loadConfig } from '../agent/config/index.ts'
+import { loadConfig } from '../config/index.ts'
 import { startupFields } from './agent.ts'
 
 test('the log line of an agent that is up says where it listens and what it runs', () => {

@@ -4,7 +4,7 @@ import {
   facilityNumber,
   loadConfig,
   loadLastGood,
-} from '../agent/config/index.ts'
+} from '../config/index.ts'
 import type { Agent } from '../agent/agent.ts'
 import { formatAddress, messageOf, systemClock, systemRandom } from '../base/index.ts'
 import { statusAfter } from './exit.ts'

@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers'
-import { systemWorld } from '../agent/config/drivers/world.ts'
+import { systemWorld } from '../config/drivers/world.ts'
 import { messageOf } from '../base/index.ts'
 import { UsageError } from './usage-error.ts'
 

@@ -1,5 +1,5 @@
 import pino from 'pino'
-import type { AgentConfig } from '../agent/config/index.ts'
+import type { AgentConfig } from '../config/index.ts'
 import { hideSecretsInJson, type Log } from '../base/index.ts'
 import { localIso } from './local-time.ts'
 import type { LogOutput } from './serf/console.ts'

@@ -1,7 +1,7 @@
 /** All commands with their options. A command's code is loaded when it is called. */
 import { existsSync } from 'node:fs'
 import { Argument, Command, Option } from 'commander'
-import { SETTINGS } from '../agent/config/settings.ts'
+import { SETTINGS } from '../config/settings.ts'
 import { isMainOfContainer, VERSION } from '../base/index.ts'
 import { addCommand, type AgentCommand } from './add-command.ts'
 import { API_COMMANDS } from './api-commands.ts'

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { afterEach, expect, test, vi } from 'vitest'
 import { parse } from 'yaml'
 import { makeRunFiles, preview } from '../../lab/testing/preview.ts'
-import { balancerConfigOf } from '../agent/balancing/balancing.ts'
-import { loadConfig } from '../agent/config/index.ts'
+import { balancerConfigOf } from '../agent/balancer/balancing.ts'
+import { loadConfig } from '../config/index.ts'
 import { runTemplate, type TemplateOptions } from './template.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'template-'))

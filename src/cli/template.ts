@@ -1,4 +1,4 @@
-import { loadConfig } from '../agent/config/index.ts'
+import { loadConfig } from '../config/index.ts'
 import { formatOf, type OutputOptions, print, printJson } from './output.ts'
 import { UsageError } from './usage-error.ts'
 
@@ -16,7 +16,7 @@ export async function runTemplate(options: TemplateOptions, name = 'slots'): Pro
   if (options.data === true) return printData(options)
   if (name !== 'slots' && name !== 'named')
     throw new UsageError(`there is no built-in template "${name}"; there are slots and named`)
-  const { builtInTemplate } = await import('../agent/balancing/templates.ts')
+  const { builtInTemplate } = await import('../agent/balancer/templates.ts')
   const template = await builtInTemplate(name)
   if (formatOf(options) === 'json') printJson({ name, template })
   else print(template.trimEnd())
@@ -25,7 +25,7 @@ export async function runTemplate(options: TemplateOptions, name = 'slots'): Pro
 async function printData(options: TemplateOptions): Promise<void> {
   const { configFile: path } = options
   const files = path === undefined ? [] : [{ kind: 'file', path } as const]
-  const { templateValues } = await import('../agent/balancing/templates.ts')
+  const { templateValues } = await import('../agent/balancer/templates.ts')
   const values = await templateValues(loadConfig({ files, env: process.env }))
   if (formatOf(options) === 'json') return printJson(values)
   const { stringify } = await import('yaml')

@@ -37,7 +37,7 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
   const state = await unitState('muster')
   if (isForbidden || state === 'active') return
   if (state === undefined) return printMessage('To start an agent: muster up')
-  const { loadConfig } = await import('../agent/config/index.ts')
+  const { loadConfig } = await import('../config/index.ts')
   let problem = ''
   try {
     const { files } = loadConfig({ env: process.env })

@@ -4,9 +4,9 @@ import type { CertificateReport } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
 import type { Balancer } from '../../haproxy/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { otherBalancers } from '../endpoints/balancers.ts'
-import type { CertificateMessage, Warning } from '../sentences/codes.ts'
-import { reasonFields } from '../sentences/to-sentence.ts'
+import { otherBalancers } from '../../cluster/tags/balancers.ts'
+import type { CertificateMessage, Warning } from '../../messages/codes.ts'
+import { reasonFields } from '../../messages/to-sentence.ts'
 
 interface ReportDeps {
   readonly clock: Clock

@@ -6,10 +6,10 @@ import type { Balancer, BalancerSettings } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
-import type { AgentConfig } from '../config/index.ts'
-import { otherBalancers } from '../endpoints/balancers.ts'
-import { joinEarly } from '../joining/start-joining.ts'
-import type { Peers } from '../peers/peers.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import { otherBalancers } from '../../cluster/tags/balancers.ts'
+import { joinEarly } from '../../cluster/joining/start-joining.ts'
+import type { Peers } from '../../cluster/peers/peers.ts'
 
 interface CertificatesDeps extends Deps {
   readonly serf: Engine

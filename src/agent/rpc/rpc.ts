@@ -17,9 +17,9 @@ import {
   type Serf,
   startRpcServer,
 } from '../../serf/index.ts'
-import type { AgentConfig } from '../config/index.ts'
-import type { NodeTags } from '../endpoints/node-tags.ts'
-import type { Warning } from '../sentences/codes.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import type { NodeTags } from '../../cluster/tags/node-tags.ts'
+import type { Warning } from '../../messages/codes.ts'
 import { runtimeFacts } from './drivers/runtime-facts.ts'
 
 /** Serf's command `monitor` shows the `lines`. */

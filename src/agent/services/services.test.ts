@@ -13,8 +13,8 @@ import {
   encodeOperatorDrainAnswer,
   encodePoolAnswer,
   encodeServiceDrainAnswer,
-} from '../draining/queries.ts'
-import { NodeTags } from '../endpoints/node-tags.ts'
+} from '../../drain/queries.ts'
+import { NodeTags } from '../../cluster/tags/node-tags.ts'
 import type { Journal } from '../../journal/index.ts'
 import { HostServices } from './services.ts'
 

@@ -11,16 +11,16 @@ import {
   startSupervisor,
   type Supervisor,
 } from '../../supervisor/index.ts'
-import type { AgentConfig } from '../config/index.ts'
-import { LeavingServices } from '../draining/leaving-services.ts'
-import { assertMayReject } from '../draining/reject.ts'
-import { balancersIn } from '../endpoints/balancers.ts'
-import { assertTagsFit, type NodeTags } from '../endpoints/node-tags.ts'
-import type { Warning } from '../sentences/codes.ts'
-import { toSentence, logWithSentences } from '../sentences/to-sentence.ts'
-import { untilStarted } from '../joining/start-joining.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import { LeavingServices } from '../../drain/leaving-services.ts'
+import { assertMayReject } from '../../drain/reject.ts'
+import { balancersIn } from '../../cluster/tags/balancers.ts'
+import { assertTagsFit, type NodeTags } from '../../cluster/tags/node-tags.ts'
+import type { Warning } from '../../messages/codes.ts'
+import { toSentence, logWithSentences } from '../../messages/to-sentence.ts'
+import { untilStarted } from '../../cluster/joining/start-joining.ts'
 import { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
-import { rolloutOf } from './rollout.ts'
+import { rolloutOf } from '../../deploy/rollout.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {

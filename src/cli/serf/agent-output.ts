@@ -1,4 +1,4 @@
-import type { AgentConfig } from '../../agent/config/index.ts'
+import type { AgentConfig } from '../../config/index.ts'
 import { formatAddress } from '../../base/index.ts'
 import { type Console, printLine } from './console.ts'
 

@@ -1,4 +1,4 @@
-import type { AgentConfig } from '../../agent/config/index.ts'
+import type { AgentConfig } from '../../config/index.ts'
 import { formatAddress, messageOf } from '../../base/index.ts'
 import { startupChecks } from './agent-checks.ts'
 import { DelayedLog, printRunning } from './agent-output.ts'

@@ -1,4 +1,4 @@
-import type { AgentConfig, ConfigInput } from '../../agent/config/index.ts'
+import type { AgentConfig, ConfigInput } from '../../config/index.ts'
 import type { Clock } from '../../base/index.ts'
 import { type Flags, type FlagSpec, parseFlags } from './go-flags.ts'
 import { HELP, type SerfCommandName } from './texts.ts'

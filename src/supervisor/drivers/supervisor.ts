@@ -31,7 +31,7 @@ import {
   logNames,
   readLogs,
   serviceOf,
-} from './process/logs.ts'
+} from '../../logs/drivers/logs.ts'
 import { pathsOf, ProcessRuntime, recordedKeys } from './process/process-runtime.ts'
 import { isContainerRunning } from './process/record.ts'
 import { ReleaseRun } from './release-run.ts'

@@ -1,5 +1,5 @@
 import { assert } from '../../../src/base/index.ts'
-import { ConfigError, loadConfig } from '../../../src/agent/config/index.ts'
+import { ConfigError, loadConfig } from '../../../src/config/index.ts'
 import { kept } from '../corpus.ts'
 import { type Target, target } from '../target.ts'
 

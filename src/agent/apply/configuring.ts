@@ -1,0 +1,334 @@
+import type { Certificates } from '../../acme/index.ts'
+import type {
+  ApplyQuery,
+  ApplyReport,
+  ConfigurationCommands,
+  GenerationReport,
+  PlanReport,
+} from '../../api/index.ts'
+import { hasCode, JobQueue, messageOf, MusterError } from '../../base/index.ts'
+import type { Order, Preview, Receipt } from '../../haproxy/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import type { Balancing, SettingsWithTemplate } from '../balancer/balancing.ts'
+import { acmeHosts } from '../certificates/start-certificates.ts'
+import { settingChanges } from '../../config/changes.ts'
+import { type AgentConfig, ConfigError, withoutDefaults } from '../../config/index.ts'
+import type { NodeTags } from '../../cluster/tags/node-tags.ts'
+import { type BalancerProblem, toBalancerProblem, type Warning } from '../../messages/codes.ts'
+import { reasonFields } from '../../messages/to-sentence.ts'
+import { type EventHandlers, parseHandler } from '../../handlers/index.ts'
+import type { HostServices } from '../services/services.ts'
+import type { Generation, Generations } from './generations.ts'
+import { keyWarnings, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'
+
+/** The command needs a balancer, but this node has none. Nothing was changed. */
+class NoBalancerError extends MusterError {
+  readonly code = 'AGENT_NOT_CONFIGURABLE'
+}
+
+interface ConfiguringDeps {
+  /** Reads files, environment and flags again. @throws ConfigError */
+  readonly readConfig: () => AgentConfig
+  /** Keeps a copy of the files for an agent that finds them broken. Never throws. */
+  readonly saveFiles: (config: AgentConfig) => Promise<void>
+  readonly balancing: Balancing | undefined
+  readonly certificates?: Certificates | undefined
+  readonly generations: Generations
+  readonly journal: Pick<Journal, 'append'>
+  readonly services: HostServices
+  readonly handlers: EventHandlers
+  readonly tags: NodeTags
+}
+
+const EMPTY_BALANCER_PLAN = {
+  id: '',
+  method: 'nothing',
+  reasons: [],
+  commands: [],
+  before: '',
+  after: '',
+} as const
+const SETTINGS_IN_RECEIPT_MAX = 32
+
+/** Owns the configuration in force. Applies the files, or returns to an earlier configuration. */
+export class Configuring implements ConfigurationCommands {
+  readonly #deps: ConfiguringDeps
+  /** Until a restart, some settings keep these values. */
+  readonly #atStart: AgentConfig
+  #inForce: AgentConfig
+  #lastProblem: BalancerProblem | undefined
+  readonly #queue = new JobQueue()
+
+  constructor(atStart: AgentConfig, deps: ConfiguringDeps) {
+    this.#atStart = atStart
+    this.#inForce = atStart
+    this.#deps = deps
+  }
+
+  /** The last configuration that was applied. Some of its settings may still need a restart. */
+  get inForce(): AgentConfig {
+    return this.#inForce
+  }
+
+  /** Returns what `apply` would change. @throws ConfigError, the errors of `Balancing.plan` */
+  async plan(): Promise<PlanReport> {
+    const problem = this.#lastProblem
+    const next = this.#deps.readConfig()
+    const plan = this.#planFor(next, await this.#planBalancer(balancerSettingsIn(next)))
+    const hasChanges = plan.method !== 'nothing' || plan.settings.length + plan.services.length > 0
+    // The files have the configuration in force again. But meanwhile, newer files may have failed.
+    if (!hasChanges && this.#lastProblem === problem) this.#lastProblem = undefined
+    return plan
+  }
+
+  /**
+   * Applies the configuration in the files. If the balancer refuses its settings, nothing
+   * changes.
+   * @param query `user` is `SIGHUP` or `watch` if the request does not come from an operator
+   * @param readConfig reads the files again, after the previous change is complete
+   * @throws ConfigError, TagsTooLargeError, the errors of `Balancing.apply`
+   */
+  async apply(query: ApplyQuery, readConfig = this.#deps.readConfig): Promise<ApplyReport> {
+    if (query.dryRun) return { plan: await this.plan(), isApplied: false }
+    const { balancing, generations, services } = this.#deps
+    return this.#change(query, 'apply', async actor => {
+      const next = readConfig() // `#change` records a ConfigError in the journal
+      services.assertApplicable(next.services, this.#tagsAfter(next)) // before HAProxy changes
+      const { balancer } = next
+      const keepsRollback =
+        actor === 'watch' && balancer && (await generations.isUnchangedSinceRollback(balancer))
+      const nextBalancer = keepsRollback ? generations.rolledBackTo : balancerSettingsIn(next)
+      // Ignores errors, because `balancing.apply` throws them below.
+      const balancerPlan = await this.#planBalancer(nextBalancer).catch(() => undefined)
+      const plan = this.#planFor(next, balancerPlan)
+      const changes = keepsRollback
+        ? []
+        : plan.settings.filter(({ path }) => path.startsWith('balancer.'))
+      const causes = [{ what: actor }, ...changes.slice(0, SETTINGS_IN_RECEIPT_MAX).map(causeOf)]
+      const { plan: expected, reload } = query
+      let receipt: Receipt | undefined
+      if (nextBalancer && balancing) {
+        receipt = await this.#applyBalancer(nextBalancer, next, { actor, causes, expected, reload })
+        if (!keepsRollback) await generations.record(nextBalancer.settings, actor)
+      }
+      await this.#applyOthers(next)
+      return reportOf(plan, receipt)
+    })
+  }
+
+  /**
+   * Applies the balancer's configuration in force again, for other sites of containers or for a new
+   * certificate. Does not read `muster.yaml`, and keeps a rollback.
+   * @param what the cause, for the receipt
+   * @throws the errors of `Balancing.apply`
+   */
+  async applyAgain(actor: string, what: string): Promise<void> {
+    const { balancing, generations } = this.#deps
+    await this.#queue.run(async () => {
+      const inForce = generations.current()
+      if (balancing === undefined || inForce === undefined) return
+      await balancing.apply(inForce, { actor, causes: [{ what }] })
+    })
+  }
+
+  /**
+   * Returns to an earlier configuration of the balancer. Default: the previous one.
+   * @throws NoGenerationError, the errors of `Balancing.apply`
+   */
+  async rollback(query: ApplyQuery & { readonly to?: number }): Promise<ApplyReport> {
+    const { generations, balancing } = this.#deps
+    if (balancing === undefined)
+      throw new NoBalancerError(
+        'a rollback returns to an earlier configuration of the balancer, and this node has none. To go back to an earlier version of a service, put it in place and run: muster restart SERVICE',
+      )
+    const target = generations.find(query.to)
+    const balancerPlan = await balancing.plan(target)
+    const plan = { ...balancerPlan, settings: [], services: [], restart: [], generation: target.number }
+    if (query.dryRun) return { plan, isApplied: false }
+    return this.#change(query, `rollback to generation ${target.number}`, async actor => {
+      const causes = [{ what: 'muster rollback', configuration: `generation ${target.number}` }]
+      const receipt = await this.#applyBalancer(target, this.#inForce, { actor, causes })
+      await generations.rollBackTo(target, this.#configInFiles().balancer)
+      return reportOf(plan, receipt)
+    })
+  }
+
+  /** Lists the configurations for `rollback`, the oldest first. */
+  generations(): GenerationReport[] {
+    const { generations } = this.#deps
+    const current = generations.current()
+    return generations.all().map(generation => {
+      const { number, atMs, actor, digest } = generation
+      return {
+        number,
+        at: new Date(atMs).toISOString(),
+        actor,
+        digest,
+        isCurrent: generation === current,
+      }
+    })
+  }
+
+  warnings(): Warning[] {
+    const { rolledBackTo } = this.#deps.generations
+    return [
+      ...(this.#lastProblem === undefined ? [] : [this.#lastProblem]),
+      ...(rolledBackTo ? [{ code: 'rolled-back', generation: rolledBackTo.number } as const] : []),
+    ]
+  }
+
+  /** Returns the error in the files if the balancer's settings cannot be applied. */
+  async fileProblem(): Promise<BalancerProblem | undefined> {
+    try {
+      const { refusal } = await this.plan()
+      return refusal === undefined ? undefined : { code: 'config-refused', message: refusal }
+    } catch (failure) {
+      const problem = problemOf(failure)
+      // Other errors are not about the files. For example, HAProxy does not answer.
+      return problem.code === 'template' || problem.code === 'config-invalid' ? problem : undefined
+    }
+  }
+
+  /** Warns if the files have other keys than this agent. @param ringKey the primary key of gossip now */
+  keyWarnings(ringKey: Uint8Array | undefined): Warning[] {
+    try {
+      return keyWarnings(this.#atStart, ringKey, this.#deps.readConfig())
+    } catch {
+      return [] // `fileProblem` reports that
+    }
+  }
+
+  /** HAProxy gets new host names together with the certificates that other balancers have for them. */
+  async #applyBalancer(
+    next: SettingsWithTemplate,
+    { acme }: AgentConfig,
+    order: Order,
+  ): Promise<Receipt | undefined> {
+    const { balancing, certificates } = this.#deps
+    const hosts = acmeHosts(next.settings)
+    await certificates?.prepare(hosts, acme)
+    const receipt = await balancing?.apply(next, order)
+    certificates?.configure(hosts, acme)
+    if (order.actor !== 'watch') certificates?.requestRetry()
+    return receipt
+  }
+
+  #configInFiles(): AgentConfig {
+    try {
+      return this.#deps.readConfig()
+    } catch {
+      return this.#inForce
+    }
+  }
+
+  async #planBalancer(next: SettingsWithTemplate | undefined): Promise<Preview | undefined> {
+    return next && (await this.#deps.balancing?.plan(next))
+  }
+
+  #planFor(next: AgentConfig, balancerPlan: Preview | undefined): PlanReport {
+    const { generations, services } = this.#deps
+    return {
+      ...(balancerPlan ?? EMPTY_BALANCER_PLAN),
+      settings: settingChanges(userSettingsInForce(this.#inForce, generations.rolledBackTo), next),
+      ...services.preview(next.services),
+      restart: restartKeys(this.#atStart, next),
+    }
+  }
+
+  /** Applies all settings except the balancer's. */
+  async #applyOthers(next: AgentConfig): Promise<void> {
+    const { services, handlers, tags, saveFiles } = this.#deps
+    const ownTags = this.#tagsAfter(next)
+    services.change(next.services, ownTags)
+    const { balancer } = this.#inForce // adding or removing a balancer needs a restart
+    this.#inForce = { ...next, balancer: balancer && (next.balancer ?? balancer) }
+    handlers.replace(next.event_handlers.map(parseHandler))
+    await tags.set(ownTags)
+    await saveFiles(next)
+  }
+
+  #tagsAfter(next: AgentConfig): Record<string, string> {
+    const { ownTags } = this.#deps.tags
+    const tags = tagsAfterReload(ownTags, this.#inForce.node.tags, next.node.tags)
+    const hasBalancer = this.#deps.balancing !== undefined
+    const willHaveBalancer = next.balancer !== undefined // the role changes at the restart
+    return hasBalancer === willHaveBalancer ? tags : withCurrentRole(tags, ownTags)
+  }
+
+  /** Waits for the previous change, makes this one, and writes the outcome to the journal. */
+  async #change(
+    query: ApplyQuery,
+    command: string,
+    makeChange: (actor: string) => Promise<ApplyReport>,
+  ): Promise<ApplyReport> {
+    const { journal } = this.#deps
+    const actor = query.user ?? 'operator'
+    try {
+      const report = await this.#queue.run(() => makeChange(actor))
+      this.#lastProblem = undefined
+      journal.append({ kind: 'command', actor, command, outcome: outcomeOf(report) })
+      return report
+    } catch (failure) {
+      const refusal = messageWithoutExcerpts(failure)
+      if (needsWarning(failure, actor))
+        this.#lastProblem = { code: warningCodeOf(failure), message: refusal }
+      journal.append({ kind: 'command', actor, command, outcome: `refused: ${refusal}`, refusal })
+      throw failure
+    }
+  }
+}
+
+function balancerSettingsIn({ balancer }: AgentConfig): SettingsWithTemplate | undefined {
+  return balancer && { settings: balancer }
+}
+
+function problemOf(failure: unknown): BalancerProblem {
+  const code = failure instanceof MusterError ? failure.code : ''
+  return toBalancerProblem({ code, message: messageOf(failure) })
+}
+
+/** True if the files have an error, or if no operator has seen the failure. */
+function needsWarning(failure: unknown, actor: string): boolean {
+  if (actor === 'SIGHUP' || actor === 'watch') return true
+  return !hasCode(failure, 'BALANCER_RUNTIME_SOCKET') && !hasCode(failure, 'BALANCER_PLAN_STALE')
+}
+
+/** Failures without a warning of their own are shown as an invalid configuration. */
+function warningCodeOf(failure: unknown): BalancerProblem['code'] {
+  const { code } = problemOf(failure)
+  return code === 'template' || code === 'config-refused' ? code : 'config-invalid'
+}
+
+/** Returns the settings that the user has written. A rollback replaces those of the balancer. */
+function userSettingsInForce({ origin }: AgentConfig, rolledBackTo: Generation | undefined): object {
+  if (rolledBackTo === undefined) return origin.settings
+  const { settings } = rolledBackTo
+  return { ...origin.settings, balancer: withoutDefaults(settings, settings.source) }
+}
+
+/** Returns the error message without lines of the files, because they may contain secrets. */
+function messageWithoutExcerpts(failure: unknown): string {
+  if (!(failure instanceof ConfigError)) return messageOf(failure)
+  const problems = failure.problems.map(({ where, message }) =>
+    where ? `${where}: ${message}` : message,
+  )
+  return problems.join('; ')
+}
+
+function causeOf({ path, where }: PlanReport['settings'][number]) {
+  return { what: 'configuration', configuration: where === undefined ? path : `${path} (${where})` }
+}
+
+function reportOf(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
+  if (receipt === undefined) return { plan, isApplied: true }
+  const changes = receipt.changes.map(change => ({ ...change, ...reasonFields(change.reason) }))
+  const receiptReport = { ...receipt, changes }
+  return { plan, isApplied: true, receipt: receiptReport }
+}
+
+function outcomeOf({ receipt, plan }: ApplyReport): string {
+  const parts = receipt === undefined ? [] : [`applied, receipt ${receipt.id}`]
+  if (plan.services.length > 0) parts.push(`applied to services: ${plan.services.join('; ')}`)
+  if (parts.length > 0) return parts.join('; ')
+  return plan.settings.length > 0 ? 'applied' : 'nothing had to be done'
+}

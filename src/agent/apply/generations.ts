@@ -1,0 +1,147 @@
+import { type Clock, type Log, messageOf, MusterError } from '../../base/index.ts'
+import type { SettingsWithTemplate } from '../balancer/balancing.ts'
+import type { BalancerSettings } from '../../config/index.ts'
+import { GenerationFiles } from './drivers/generation-files.ts'
+import { digestOf } from './stored-generation.ts'
+
+/** A configuration of the balancer that is or was in force. */
+export interface Generation extends SettingsWithTemplate {
+  /** The first generation is 1. */
+  readonly number: number
+  /** Wall clock, ms. */
+  readonly atMs: number
+  /** The operator who applied it, or `SIGHUP`, `watch` or `start`. */
+  readonly actor: string
+  /** Hash of the configuration, 12 hexadecimal digits. */
+  readonly digest: string
+}
+
+export interface Rollback {
+  /** The number of the generation in force. */
+  readonly number: number
+  /** The digest of the configuration in the files, which is not in force. */
+  readonly insteadOf: string
+}
+
+/** The requested generation does not exist. Nothing was changed. */
+export class NoGenerationError extends MusterError {
+  readonly code = 'AGENT_NO_GENERATION'
+  constructor(requested: number | undefined, known: readonly number[]) {
+    const missing = requested === undefined ? 'earlier generation' : `generation ${requested}`
+    super(
+      `there is no ${missing}; known generations: ${known.join(', ') || 'none'}. Nothing was changed`,
+    )
+  }
+}
+
+const GENERATIONS_KEPT = 20
+
+/** Stores the balancer's settings and templates for `muster rollback`, but no certificates. */
+export class Generations {
+  readonly #files: GenerationFiles
+  readonly #clock: Clock
+  readonly #log: Log
+  #all: Generation[] = []
+  #rollback: Rollback | undefined
+
+  constructor(directory: string, deps: { readonly clock: Clock; readonly log: Log }) {
+    this.#files = new GenerationFiles(directory)
+    this.#clock = deps.clock
+    this.#log = deps.log
+  }
+
+  /** All generations, the oldest first. */
+  all(): readonly Generation[] {
+    return this.#all
+  }
+
+  current(): Generation | undefined {
+    return this.rolledBackTo ?? this.#all.at(-1)
+  }
+
+  /** The generation that a rollback returned to. Undefined if no rollback is in force. */
+  get rolledBackTo(): Generation | undefined {
+    return this.#all.find(({ number }) => number === this.#rollback?.number)
+  }
+
+  /**
+   * Reads the generations from the disk. Returns the settings to start with: `settings` from the
+   * files, or those of a rollback. A rollback ends if the files have changed since.
+   */
+  async load(settings: BalancerSettings): Promise<SettingsWithTemplate> {
+    const { generations, rollback, problems } = await this.#files.read()
+    for (const problem of problems) this.#log.warn({ problem }, 'cannot read an earlier configuration')
+    this.#all = [...generations].sort((a, b) => a.number - b.number)
+    this.#rollback = rollback
+    const { rolledBackTo } = this
+    if (rolledBackTo === undefined || !(await this.isUnchangedSinceRollback(settings))) {
+      await this.#endRollback()
+      return { settings }
+    }
+    this.#log.warn(
+      { generation: rolledBackTo.number },
+      'a rollback is in force; to end it, run: muster apply',
+    )
+    return rolledBackTo
+  }
+
+  /** Adds a generation unless the newest has these settings. Ends a rollback. Never throws. */
+  async record(settings: BalancerSettings, actor: string): Promise<void> {
+    const configuration = await this.#withTemplate(settings)
+    const digest = digestOf(configuration)
+    const newest = this.#all.at(-1)
+    await this.#endRollback()
+    if (newest?.digest === digest) return
+    const number = (newest?.number ?? 0) + 1
+    const generation = { ...configuration, number, atMs: this.#clock.wallMs(), actor, digest }
+    this.#all.push(generation)
+    const outdated = this.#all.splice(0, Math.max(0, this.#all.length - GENERATIONS_KEPT))
+    await this.#save(() => this.#files.replace(outdated, generation))
+  }
+
+  /** True if a rollback is in force, and the files still contain the same `settings`. */
+  async isUnchangedSinceRollback(settings: BalancerSettings): Promise<boolean> {
+    if (this.rolledBackTo === undefined) return false
+    return this.#rollback?.insteadOf === digestOf(await this.#withTemplate(settings))
+  }
+
+  /** Finds a generation. Default: the one before the current one. @throws NoGenerationError */
+  find(number: number | undefined): Generation {
+    const current = this.current()?.number ?? 0
+    const generation = this.#all.findLast(one =>
+      number === undefined ? one.number < current : one.number === number,
+    )
+    if (generation !== undefined) return generation
+    const known = this.#all.map(one => one.number)
+    throw new NoGenerationError(number, known)
+  }
+
+  /** Saves that a generation is in force until `muster apply` or new settings in the files. */
+  async rollBackTo({ number }: Generation, inFiles: BalancerSettings | undefined): Promise<void> {
+    // '' differs from every digest, so the rollback ends when the files have a balancer again.
+    const insteadOf = inFiles === undefined ? '' : digestOf(await this.#withTemplate(inFiles))
+    this.#rollback = { number, insteadOf }
+    await this.#save(() => this.#files.writeRollback(this.#rollback))
+  }
+
+  async #endRollback(): Promise<void> {
+    if (this.#rollback === undefined) return
+    this.#rollback = undefined
+    await this.#save(() => this.#files.writeRollback(undefined))
+  }
+
+  async #withTemplate(settings: BalancerSettings): Promise<SettingsWithTemplate> {
+    return { settings, template: await this.#files.readTemplate(settings.template) }
+  }
+
+  async #save(write: () => Promise<void>): Promise<void> {
+    try {
+      await write()
+    } catch (failure) {
+      this.#log.error(
+        { reason: messageOf(failure) },
+        'cannot save the configuration, but it is in force',
+      )
+    }
+  }
+}

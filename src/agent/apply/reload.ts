@@ -1,0 +1,69 @@
+import type { AgentConfig } from '../../config/index.ts'
+import type { Warning } from '../../messages/codes.ts'
+
+type Tags = Readonly<Record<string, string>>
+
+/**
+ * Returns the node's own tags after a reload has changed the configured tags from `before` to
+ * `next`. Other tags stay, such as those that were set with `muster tags`.
+ */
+export function tagsAfterReload(ownTags: Tags, before: Tags, next: Tags): Record<string, string> {
+  const tags = { ...ownTags }
+  for (const key of new Set([...Object.keys(before), ...Object.keys(next)])) {
+    const value = next[key]
+    if (before[key] === value) continue
+    if (value === undefined) delete tags[key]
+    else tags[key] = value
+  }
+  return tags
+}
+
+/**
+ * Keeps the current role, because a balancer is added or removed only when the agent restarts.
+ * Drains ask all nodes with `role=balancer`, so only running balancers may have this role.
+ */
+export function withCurrentRole(newTags: Tags, currentTags: Tags): Record<string, string> {
+  const { role: _, ...others } = newTags
+  return currentTags['role'] === undefined ? others : { ...others, role: currentTags['role'] }
+}
+
+/** Returns the changed keys of `muster.yaml` that need a restart of the agent. */
+export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
+  // The default of `node.name`, which is the host's name, does not count.
+  const values: readonly (readonly [string, unknown, unknown])[] = [
+    ['node.name', running.node.isNamed && running.node.name, next.node.isNamed && next.node.name],
+    // The running agent changes its keys itself. `keyWarnings` tells if the next one would have others.
+    ['cluster', { ...running.cluster, keys: 0 }, { ...next.cluster, keys: 0 }],
+    ['balancer', running.balancer === undefined, next.balancer === undefined],
+    ['balancer.haproxy', running.balancer?.haproxy, next.balancer?.haproxy],
+    ['balancer.config', running.balancer?.config, next.balancer?.config],
+    ['docker', running.docker, next.docker],
+    ['api', running.api, next.api],
+    ['dashboard', running.dashboard, next.dashboard],
+    ['state_dir', running.state_dir, next.state_dir],
+    ['run_dir', running.run_dir, next.run_dir],
+    ['journal', running.journal, next.journal],
+    ['log.format', running.log.format, next.log.format],
+    ['log.syslog', facilityOf(running), facilityOf(next)],
+  ]
+  return values.filter(([, a, b]) => JSON.stringify(a) !== JSON.stringify(b)).map(([key]) => key)
+}
+
+/**
+ * Warns if the next agent would start with another key than the running one has.
+ * @param ringKey the primary key of gossip now
+ */
+export function keyWarnings(
+  running: AgentConfig,
+  ringKey: Uint8Array | undefined,
+  { cluster: next }: AgentConfig,
+): Warning[] {
+  const isSame = (a: Uint8Array | undefined, b: Uint8Array | undefined) => a?.join() === b?.join()
+  if (next.engine === 'muster' && !isSame(ringKey, next.keys?.[0])) return [{ code: 'next-ring-key' }]
+  const isSameBalancerKey = isSame(running.cluster.balancer_key, next.balancer_key)
+  return isSameBalancerKey ? [] : [{ code: 'next-balancer-key' }]
+}
+
+function facilityOf({ log }: AgentConfig): string | undefined {
+  return log.syslog ? log.syslog_facility : undefined
+}

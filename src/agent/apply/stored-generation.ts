@@ -1,0 +1,46 @@
+/**
+ * The format of a generation on disk. It has the section `balancer` of `muster.yaml` as the user wrote
+ * it, so a newer version of Muster adds its own defaults.
+ */
+import { createHash } from 'node:crypto'
+import { balancer } from '../../haproxy/config/schema.ts'
+import type { SettingsWithTemplate } from '../balancer/balancing.ts'
+import type { Generation } from './generations.ts'
+
+/** Hashes a configuration. A setting with its default counts like a missing one. */
+export function digestOf({ settings, template = '' }: SettingsWithTemplate): string {
+  const { source: _, ...parsed } = settings
+  return hashOf([parsed, template])
+}
+
+export function encodeGeneration({ number, atMs, actor, template, settings }: Generation): string {
+  const stored = { number, atMs, actor, template, source: settings.source, config: settings.config }
+  return JSON.stringify({ ...stored, checksum: hashOf(stored) })
+}
+
+interface Stored extends Omit<Generation, 'settings' | 'digest'> {
+  readonly source: object
+  /** The path of HAProxy's file. */
+  readonly config: string
+  readonly checksum: string
+}
+
+/** @returns undefined if the file was changed, or if a setting is invalid. @throws SyntaxError */
+export function decodeGeneration(text: string): Generation | undefined {
+  const { checksum, ...stored } = (JSON.parse(text) ?? {}) as Stored
+  if (checksum !== hashOf(stored)) return undefined
+  const { source, config, ...generation } = stored
+  const { data } = balancer.safeParse(source)
+  if (data === undefined) return undefined
+  const settings = { ...data, config, source }
+  return { ...generation, settings, digest: digestOf({ settings, template: generation.template }) }
+}
+
+function hashOf(value: unknown): string {
+  return createHash('sha256').update(JSON.stringify(value, sortKeys)).digest('hex').slice(0, 12)
+}
+
+function sortKeys(_key: string, value: unknown): unknown {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+}

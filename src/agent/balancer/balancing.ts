@@ -1,0 +1,527 @@
+import { join } from 'node:path'
+import { CertificateFiles } from '../../acme/index.ts'
+import {
+  componentLog,
+  type Deps,
+  formatAddress,
+  hasCode,
+  hideSecrets,
+  MusterError,
+  type Scope,
+} from '../../base/index.ts'
+import type {
+  Balancer,
+  BalancerConfig,
+  BalancerStatus,
+  Cause,
+  ServerStatistics,
+  HaproxyProcess,
+  NotableVisitors,
+  Order,
+  Preview,
+  Receipt,
+  ServerStatus,
+  WorkerCounters,
+} from '../../haproxy/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import { memberOf, poolOf, toNamedServer, type WantedServer } from '../../pool/index.ts'
+import { type Engine, isMemberEvent, type Serf, type SerfEvent } from '../../serf/index.ts'
+import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
+import { acmeHosts } from '../certificates/start-certificates.ts'
+import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
+import { BalancerDrains, type BalancerForDrains } from '../../drain/balancer-drains.ts'
+import { DrainsFile } from '../../drain/drivers/drains-file.ts'
+import { mayHaveServers } from '../../cluster/tags/endpoints.ts'
+import { livenessOf, ServerView } from '../../providers/gossip/servers.ts'
+import { type Admission, admit, claimKey, isAdmitted } from '../../providers/docker/admission.ts'
+import type { Discovery } from '../../providers/docker/discovery.ts'
+import { SITE_PREFIX } from '../../providers/docker/reading.ts'
+import type { Claim, Sites } from '../../providers/docker/sites.ts'
+import { copyAccessLog } from './copy-access-log.ts'
+import { MemberPings } from '../../providers/gossip/member-pings.ts'
+import { findRefusedSites } from '../../providers/docker/refused-sites.ts'
+import { EarlyEndReader } from '../../diagnostics/traffic/early-ends.ts'
+import { TrafficMeter } from '../../diagnostics/traffic/traffic-meter.ts'
+import { TrafficCounts } from '../../diagnostics/traffic/traffic-counts.ts'
+import type { JournalWriter } from '../journal/journal-writer.ts'
+import { ACCESS_LOG } from '../services/logs.ts'
+import type { GuestRefusal } from '../../messages/codes.ts'
+import { toSentence, logWithSentences } from '../../messages/to-sentence.ts'
+
+interface StartDeps extends Omit<Deps, 'random'> {
+  /** Undefined without the setting `docker.discover`. */
+  readonly containers: Discovery | undefined
+  readonly sites: Sites
+  readonly serf: Engine
+  /** Undefined if a real Serf agent does the gossip. */
+  readonly gossip: Serf | undefined
+  readonly supervisor: Supervisor
+  readonly journalWriter: JournalWriter
+}
+
+interface BalancingDeps extends Omit<Deps, 'random'> {
+  readonly containers: Discovery | undefined
+  readonly sites: Sites
+  readonly serf: Engine
+  readonly journal: Journal
+  readonly balancer: Balancer
+  readonly view: ServerView
+  readonly pings: MemberPings | undefined
+  readonly file: DrainsFile
+  readonly countRequests: BalancerForDrains['countRequests']
+  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  readonly workerCounters: () => Promise<WorkerCounters>
+  readonly notableVisitors: () => Promise<NotableVisitors>
+  readonly earlyEnds: EarlyEndReader
+}
+
+/** The balancer's settings, with the text of the user's template. */
+export interface SettingsWithTemplate {
+  readonly settings: BalancerSettings
+  /** The stored text, for a rollback. If it is missing, the template's file is read. */
+  readonly template?: string | undefined
+}
+
+const CAUSES_MAX = 32
+const REFUSALS_MAX = 20
+
+/** The balancer of this node. Its pools have the servers that members of the cluster announce. */
+export class Balancing implements BalancerForDrains {
+  readonly balancer: Balancer
+  readonly drains: BalancerDrains
+  readonly traffic: TrafficMeter
+  readonly countRequests: BalancerForDrains['countRequests']
+  /** @throws RuntimeSocketError */
+  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  readonly #trafficCounts = new TrafficCounts()
+  readonly #deps: BalancingDeps
+  readonly #config: AgentConfig
+  /** The settings in force, without the sites of containers. */
+  #own: BalancerSettings
+  #admission: Admission<BalancerSettings>
+  /** HAProxy's words about the sites that it refuses together with `#own`. */
+  #refusedSites: ReadonlyMap<string, string> = new Map()
+  #refusedServers: GuestRefusal[] = []
+  /** Changes of members since the last `updateServers`. */
+  #causes: Cause[] = []
+  #joinedAtMs: number | undefined
+
+  constructor(
+    config: AgentConfig,
+    own: BalancerSettings,
+    admission: Admission<BalancerSettings>,
+    deps: BalancingDeps,
+  ) {
+    this.#config = config
+    this.#own = own
+    this.#admission = admission
+    this.#deps = deps
+    this.balancer = deps.balancer
+    this.countRequests = deps.countRequests
+    this.serverStatistics = deps.serverStatistics
+    this.drains = new BalancerDrains(this, deps)
+    this.traffic = new TrafficMeter({
+      ...deps,
+      readEarlyEnds: areExpected => deps.earlyEnds.read(areExpected),
+      countWaiting: () => deps.balancer.countWaiting(),
+      poolOfBackend: backend => deps.balancer.poolOfBackend(backend),
+    })
+  }
+
+  /**
+   * Gives the balancer the servers of all members. This node counts as joined as soon as it sees
+   * another live member. Until then, HAProxy may have servers of members that are not known yet.
+   */
+  updateServers(): void {
+    const { serf, clock, balancer, view, containers, pings } = this.#deps
+    const cluster = serf.members()
+    const self = serf.local().name
+    const unpublished = containers?.unpublishedServers(self) ?? []
+    if (cluster.some(({ name, status }) => status === 'alive' && name !== self))
+      this.#joinedAtMs ??= clock.nowMs()
+    const members = new Map(cluster.map(member => [member.name, livenessOf(member)]))
+    // A server that no member announces can stay for ever, in case the ring is split. An operator knows better.
+    for (const { server, pool, forced } of this.drains.active())
+      if (forced && pool === undefined && !members.has(server)) members.set(server, 'left')
+    const options = { members, causes: this.#causes.splice(0), joinedAtMs: this.#joinedAtMs }
+    pings?.follow(cluster.filter(({ name, tags }) => name !== self && mayHaveServers(tags)))
+    const servers = this.#withdrawRefused(view.serversOf(cluster, unpublished)).map(server => {
+      return { ...server, agent: pings?.agentOf(server.host) }
+    })
+    balancer.setServers(this.drains.markDrained(servers), options)
+  }
+
+  /** Says which sites and servers this balancer does not take. */
+  warnings(): GuestRefusal[] {
+    const unconfirmed = this.#deps.pings?.warnings() ?? []
+    return [...unconfirmed, ...this.#admission.refusals, ...this.#refusedServers].slice(0, REFUSALS_MAX)
+  }
+
+  #withdrawRefused(servers: readonly WantedServer[]): WantedServer[] {
+    const isFrontend = this.balancer.frontendTest()
+    this.#refusedServers = []
+    return servers.map(server => {
+      const { host: member, pool, liveness } = server
+      const isLoop = isFrontend(server)
+      if (!isLoop && isAdmitted(server, this.#own, this.#admission)) return server
+      const who = { member, pool, server: server.name, address: formatAddress(server) }
+      // The refusal of a site already names its container.
+      if (liveness === 'alive' && (isLoop || !pool.startsWith(SITE_PREFIX)))
+        this.#refusedServers.push({ code: isLoop ? 'server-is-frontend' : 'pool-closed', ...who })
+      return { ...server, liveness: 'withdrawn' }
+    })
+  }
+
+  /** Like `serverStatistics`, but counts traffic since each server's last start. */
+  async statisticsSinceStart(): Promise<readonly ServerStatistics[]> {
+    const statistics = await this.serverStatistics()
+    return statistics.map(server => this.#trafficCounts.sinceStart(server))
+  }
+
+  /** Remembers HAProxy's numbers for servers that have just come. */
+  async recordStarts(receipt: Receipt): Promise<void> {
+    if (receipt.method !== 'reload' && receipt.changes.every(({ before }) => before !== null)) return
+    const statistics = await this.serverStatistics().catch(() => []) // HAProxy may be ending
+    this.#trafficCounts.recordStarts(receipt, statistics)
+  }
+
+  /** Stores the changes of members. The next receipt lists them as its causes. */
+  addMemberChanges(event: SerfEvent): void {
+    if (!isMemberEvent(event)) return
+    const seenBy = this.#deps.serf.local().name
+    const causes = event.members.map(({ name }) => ({ what: event.kind, member: name, seenBy }))
+    this.#causes = [...this.#causes, ...causes].slice(0, CAUSES_MAX)
+  }
+
+  /**
+   * Returns what a configuration would change, without the secrets in HAProxy's files. Writes a
+   * placeholder for each new name of `tls.hosts`, because HAProxy checks that its files exist.
+   * @throws the errors of `Balancer.plan`
+   */
+  async plan(next: SettingsWithTemplate): Promise<Preview> {
+    await writePlaceholders(this.#config, next.settings)
+    const planWith = (refused: ReadonlyMap<string, string>) =>
+      this.balancer.plan(this.#configOf(next, this.#admit(next, refused)))
+    const known = this.#refusedSitesFor(next)
+    let preview = await planWith(known)
+    const refused =
+      preview.refusal === undefined ? undefined : await this.#findRefusedSites(next, known)
+    if (refused !== undefined) preview = await planWith(refused)
+    const { before, after } = preview
+    return { ...preview, before: hideSecrets(before), after: hideSecrets(after, before) }
+  }
+
+  /**
+   * Applies a configuration. Reads a template file again unless `next` contains its text. Leaves out the
+   * sites of containers that HAProxy refuses.
+   * @returns undefined if nothing had to be done
+   * @throws the errors of `Balancer.apply`. Then the previous configuration stays in force
+   */
+  async apply(next: SettingsWithTemplate, order: Order): Promise<Receipt | undefined> {
+    const known = this.#refusedSitesFor(next)
+    try {
+      return await this.#applyWithout(known, next, order)
+    } catch (failure) {
+      const isRefused = hasCode(failure, 'BALANCER_CONFIG_REFUSED')
+      const refused = isRefused ? await this.#findRefusedSites(next, known) : undefined
+      if (refused === undefined) throw failure
+      return await this.#applyWithout(refused, next, order)
+    }
+  }
+
+  async #applyWithout(refused: ReadonlyMap<string, string>, next: SettingsWithTemplate, order: Order) {
+    const { balancer, view, sites, log } = this.#deps
+    const admission = this.#admit(next, refused)
+    const receipt = await balancer.apply(this.#configOf(next, admission), order)
+    const logged = this.#admission.refusals.map(toSentence)
+    for (const sentence of admission.refusals.slice(0, REFUSALS_MAX).map(toSentence))
+      if (!logged.includes(sentence)) log.warn({}, sentence)
+    this.#own = next.settings
+    this.#admission = admission
+    this.#refusedSites = refused
+    sites.remember(admission.hosts)
+    view.configure(admission.settings)
+    this.updateServers()
+    return receipt
+  }
+
+  /** With other settings, HAProxy may take a site that it has refused. */
+  #refusedSitesFor({ settings }: SettingsWithTemplate): ReadonlyMap<string, string> {
+    if (JSON.stringify(settings) !== JSON.stringify(this.#own)) return new Map()
+    const keys = new Set(this.#deps.sites.claims.map(claimKey))
+    return new Map([...this.#refusedSites].filter(([key]) => keys.has(key)))
+  }
+
+  /** @returns `known` and the newly found ones. Undefined if no site is the cause of HAProxy's refusal */
+  async #findRefusedSites(next: SettingsWithTemplate, known: ReadonlyMap<string, string>) {
+    const found = await findRefusedSites(this.#admit(next, known).admitted, async claims => {
+      const config = this.#configOf(next, this.#admit(next, known, claims))
+      return (await this.balancer.plan(config)).refusal
+    })
+    return found.size === 0 ? undefined : new Map([...known, ...found])
+  }
+
+  #admit(
+    { settings }: SettingsWithTemplate,
+    refusedByHaproxy: ReadonlyMap<string, string>,
+    claims: readonly Claim[] = this.#deps.sites.claims,
+  ) {
+    return admit(settings, { ...guestsOf(this.#config, this.#deps.sites), claims, refusedByHaproxy })
+  }
+
+  /** The settings in force: those in the files, or those of a rollback. With the sites of containers. */
+  settings(): BalancerSettings {
+    return this.#admission.settings
+  }
+
+  /** The number of members that the pool needs, beside the static servers in traffic. */
+  minServers(pool: string): number {
+    const min = this.settings().pools[pool]?.min_servers ?? 1 // the default of the schema
+    const { pools } = this.balancer.status()
+    const staticServers = pools.find(({ name }) => name === pool)?.staticServers ?? []
+    return Math.max(0, min - staticServers.filter(({ state }) => state === 'ready').length)
+  }
+
+  endPause(pool: string, endpoint: string): void {
+    this.balancer.endPause(pool, endpoint)
+  }
+
+  readmit(pool: string, endpoint: string): void {
+    this.balancer.readmit(pool, endpoint)
+  }
+
+  async countFailed(pool: string): Promise<number> {
+    const sinceLastReading = await this.traffic.countNewFailures(pool)
+    return sinceLastReading + (this.traffic.history().totals[pool]?.failed ?? 0)
+  }
+
+  isSticky(pool: string): boolean {
+    return this.settings().pools[pool]?.sticky != null
+  }
+
+  /**
+   * Asks HAProxy for the open requests of all servers. Returns undefined if HAProxy does not
+   * answer, otherwise a function that gives the number for one server.
+   */
+  async openRequests(): Promise<((pool: string, address: string) => number) | undefined> {
+    const { pools } = this.balancer.status()
+    const addresses = pools.flatMap(({ servers }) => servers.map(formatAddress))
+    const requests = await this.countRequests(addresses).catch((failure: unknown) => {
+      if (failure instanceof MusterError) return undefined
+      throw failure
+    })
+    if (requests === undefined) return undefined
+    return (pool, address) => {
+      // A template can name this pool's backends freely. So count the requests in all backends
+      // except those of other pools.
+      const otherPools = pools.map(({ name }) => name).filter(name => name !== pool)
+      const counts = [...(requests.get(address)?.servers ?? [])]
+      const own = counts.filter(([server]) => !otherPools.includes(poolOf(server)))
+      return own.reduce((sum, [, count]) => sum + count, 0)
+    }
+  }
+
+  /** Returns the status with operators' drains. `refused` also counts members' invalid tags. */
+  status(): BalancerStatus {
+    const { balancer, view } = this.#deps
+    const status = balancer.status()
+    const pools = status.pools.map(pool => ({
+      ...pool,
+      servers: pool.servers.map(server => this.#withDrainReason(pool.name, server)),
+    }))
+    return { ...status, pools, refused: status.refused + view.invalidTagCount }
+  }
+
+  #configOf(next: SettingsWithTemplate, { settings }: Admission<BalancerSettings>): BalancerConfig {
+    return balancerConfigOf(this.#config, { ...next, settings }, this.#deps.serf.local().ip)
+  }
+
+  #withDrainReason(pool: string, server: ServerStatus): ServerStatus {
+    const reason = this.drains.reasonFor({ pool, ...server })
+    if (reason === undefined) return server
+    // A server in maintenance gets no traffic even when the drain ends. So give both reasons.
+    return { ...server, reason: server.state === 'maint' ? { ...server.reason, also: reason } : reason }
+  }
+}
+
+/**
+ * Starts the balancer with the `initial` settings. Loads the module `haproxy` only now, because
+ * nodes without a balancer do not need it. @throws the errors of `startBalancer`
+ */
+export async function startBalancing(
+  config: AgentConfig,
+  initial: SettingsWithTemplate,
+  deps: StartDeps,
+  scope: Scope,
+  signal?: AbortSignal,
+): Promise<Balancing> {
+  const haproxy = await import('../../haproxy/index.ts')
+  const { clock, serf, supervisor, journalWriter, containers, sites } = deps
+  const admission = admit(initial.settings, guestsOf(config, sites))
+  const { settings } = admission
+  const ip = serf.local().ip
+  const log = logWithSentences(componentLog(deps.log, 'balancer'))
+  let balancer: Balancer | undefined // undefined when HAProxy prints its first lines
+  const print = (line: string) => {
+    if (!haproxy.isLuaNoise(line))
+      deps.log.info({ service: 'haproxy' }, balancer?.addMemberNames(line) ?? line)
+  }
+  scope.defer(supervisor.onOutput('balancer', print))
+  const haproxyProcess = haproxyProcessOf(supervisor)
+  const isLogNew = !supervisor.loggedServices().includes(ACCESS_LOG)
+  const balancerConfig = balancerConfigOf(config, { ...initial, settings }, ip)
+  const balancerDeps = { clock, log, haproxyProcess }
+  balancer = scope.use(await haproxy.startBalancer(balancerConfig, balancerDeps, signal))
+  journalWriter.recordMissedChanges(balancer.status())
+  scope.defer(balancer.onReceipt(receipt => journalWriter.recordReceipt(receipt)))
+  scope.defer(balancer.onCheck(change => journalWriter.recordCheck(change)))
+  scope.defer(balancer.onGuard(change => journalWriter.recordGuard(change)))
+  const paths = haproxy.socketPaths(balancerConfig)
+  const memberlist = deps.gossip?.memberlist
+  const pings =
+    memberlist &&
+    new MemberPings({
+      clock,
+      log,
+      ping: (name, address) => memberlist.ping(name, address),
+      hasRingKey: memberlist.keyring !== undefined,
+    })
+  scope.defer(() => pings?.stop())
+  const balancing = new Balancing(config, initial.settings, admission, {
+    clock,
+    log,
+    serf,
+    containers,
+    sites,
+    pings,
+    balancer,
+    journal: journalWriter.journal,
+    view: new ServerView(settings, ip, log),
+    file: new DrainsFile(join(config.state_dir, 'drains.json')),
+    countRequests: haproxy.requestCounter(paths, clock),
+    serverStatistics: () => haproxy.serverStatistics(paths, clock),
+    workerCounters: () => haproxy.workerCounters(paths, clock),
+    notableVisitors: () => haproxy.notableVisitors(paths, clock),
+    earlyEnds: new EarlyEndReader(supervisor, balancer),
+  })
+  scope.defer(balancer.onReceipt(receipt => void balancing.recordStarts(receipt)))
+  await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained
+  scope.defer(balancing.drains.start())
+  scope.defer(serf.onEvent(event => balancing.addMemberChanges(event)))
+  scope.defer(serf.onChange(() => balancing.updateServers()))
+  if (pings !== undefined) scope.defer(pings.onChange(() => balancing.updateServers()))
+  scope.defer(
+    balancer.onCheck(({ pool, server, address, after }) => {
+      if (after === 'down') pings?.doubt(memberOf(toNamedServer(pool, server, address)))
+    }),
+  )
+  if (containers !== undefined) scope.defer(containers.onChange(() => balancing.updateServers()))
+  const copyDeps = {
+    ...{ clock, log, supervisor, balancer, isLogNew },
+    target: () => balancing.settings().access_log,
+    syslogFacility: config.log.syslog_facility.toLowerCase(),
+    positionPath: join(config.state_dir, 'access-log.copied'),
+  }
+  scope.run(stop => copyAccessLog(copyDeps, stop))
+  balancing.updateServers()
+  return balancing
+}
+
+function guestsOf({ node, dashboard }: AgentConfig, { claims, formerHosts }: Sites) {
+  const refusedByHaproxy = new Map<string, string>()
+  return { self: node.name, dashboardHost: dashboard.host, claims, formerHosts, refusedByHaproxy }
+}
+
+/** Room for about half a million requests. */
+const ACCESS_LOG_BYTES_MAX = 64 * 2 ** 20
+
+/** Times in ms. 0: no limit for restarts, because no request is answered without HAProxy. */
+const RESTART = { min: 20, max: 2_000, stable: 5_000, quarantine_after: 0 }
+
+/** Lets the supervisor run HAProxy like any other service. */
+export function haproxyProcessOf(supervisor: Supervisor): HaproxyProcess {
+  return {
+    start({ name, command, stopSignal, stopTimeoutMs }, pidToAdopt) {
+      const haproxy = makeServiceSpec(name, command, {
+        stdoutLog: { name: ACCESS_LOG, maxBytes: ACCESS_LOG_BYTES_MAX },
+        // HAProxy is no server in a pool, so nothing drains it.
+        stop: { signal: stopSignal, timeout: stopTimeoutMs, drain: 0, silent: 'proceed' },
+        restart: RESTART,
+        keepWhenChanged: true, // a replacement would interrupt the traffic
+        ...(pidToAdopt === undefined ? {} : { runningPid: pidToAdopt }),
+      })
+      return supervisor.setServices('balancer', [haproxy])
+    },
+    status() {
+      const haproxy = supervisor.services().find(({ owner }) => owner === 'balancer')
+      const { state = 'stopped', pid, reason } = haproxy ?? {}
+      return { state, pid, reason: reason && toSentence(reason) }
+    },
+    stop: () => supervisor.stopServices({ owner: 'balancer' }),
+    onChange: listener =>
+      supervisor.onChange(({ owner }) => {
+        if (owner === 'balancer') listener()
+      }),
+  }
+}
+
+/** @param ip the address of this node */
+export function balancerConfigOf(
+  {
+    run_dir,
+    state_dir,
+    node,
+    dashboard,
+  }: Pick<AgentConfig, 'run_dir' | 'state_dir' | 'node' | 'dashboard'>,
+  { settings, template: templateText }: SettingsWithTemplate,
+  ip: string,
+): BalancerConfig {
+  const { template: nameOrPath, config: configPath } = settings
+  const isBuiltIn = nameOrPath === 'slots' || nameOrPath === 'named'
+  const files = new CertificateFiles(state_dir)
+  const certificates = new Map(acmeHosts(settings).map(host => [host, files.pemPath(host)]))
+  return {
+    ...settings,
+    acme: { certificates, accountMap: files.accountMap },
+    template: isBuiltIn ? nameOrPath : { path: nameOrPath, source: templateText },
+    dashboardHost: dashboard.host,
+    configPath,
+    runDir: run_dir,
+    node: { name: node.name, ip },
+  }
+}
+
+function writePlaceholders({ state_dir }: AgentConfig, settings: BalancerSettings): Promise<void> {
+  return new CertificateFiles(state_dir).writePlaceholders(acmeHosts(settings))
+}
+
+/**
+ * Checks the balancer's template, its addresses and HAProxy before any service is started. Writes
+ * the first files that HAProxy needs for this.
+ * @throws the errors of `assertStartable`. The message of a `BindError` begins with the setting
+ * that contains the address
+ */
+export async function checkBalancing(config: AgentConfig, deps: Omit<Deps, 'random'>): Promise<void> {
+  const { balancer: settings, cluster } = config
+  if (settings === undefined) return
+  const { assertStartable, BindError } = await import('../../haproxy/index.ts')
+  await writePlaceholders(config, settings)
+  try {
+    await assertStartable(balancerConfigOf(config, { settings }, cluster.bind.ip), deps)
+  } catch (cause) {
+    if (!(cause instanceof BindError)) throw cause
+    const setting = settingWithAddress(cause.address, settings)
+    throw new BindError(`${setting}: ${cause.message}`, cause.address, { cause })
+  }
+}
+
+function settingWithAddress(address: string, { frontends, stats, template }: BalancerSettings): string {
+  // Parameters can follow the address after a space.
+  const contains = (binds: readonly string[] = []) => binds.some(bind => bind.split(' ')[0] === address)
+  for (const [name, { bind, tls }] of Object.entries(frontends)) {
+    if (contains(bind)) return `balancer.frontends.${name}.bind`
+    if (contains(tls?.bind)) return `balancer.frontends.${name}.tls.bind`
+  }
+  if (stats !== false && formatAddress(stats) === address) return 'balancer.stats'
+  return `balancer.template (${template})` // the template can have addresses of its own
+}

@@ -1,0 +1,21 @@
+import { withoutSecrets } from '../../base/index.ts'
+import { balancer } from '../../haproxy/config/schema.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import { balancerConfigOf } from './balancing.ts'
+
+/** Returns the text of a template that the setting `balancer.template` can name. */
+export async function builtInTemplate(name: 'slots' | 'named'): Promise<string> {
+  const { BUILT_IN_TEMPLATES } = await import('../../haproxy/index.ts')
+  return BUILT_IN_TEMPLATES[name]
+}
+
+/**
+ * Returns everything that a template can use with this configuration, except secrets. The member
+ * `example` stands for those of the cluster.
+ */
+export async function templateValues(config: AgentConfig): Promise<unknown> {
+  const { exampleData, findWorkerUser } = await import('../../haproxy/index.ts')
+  const settings = config.balancer ?? { ...balancer.parse({}), config: '', source: {} }
+  const own = balancerConfigOf(config, { settings }, config.cluster.bind.ip)
+  return withoutSecrets(exampleData({ ...own, workerUser: await findWorkerUser() }))
+}

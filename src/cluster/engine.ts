@@ -1,0 +1,92 @@
+import {
+  componentLog,
+  type Deps,
+  formatAddress,
+  hasCode,
+  MusterError,
+  type Scope,
+} from '../base/index.ts'
+import { Keyring } from '../memberlist/index.ts'
+import { type Engine, type Serf, type SerfConfig, startRemoteSerf, startSerf } from '../serf/index.ts'
+import type { AgentConfig } from '../config/index.ts'
+import { ownAddressesText } from '../config/drivers/own-address.ts'
+import type { Warning } from '../messages/codes.ts'
+import { toSentence } from '../messages/to-sentence.ts'
+
+/** This host does not have the address of `cluster.bind`. Gossip was not started. */
+class AddressGoneError extends MusterError {
+  readonly code = 'AGENT_ADDRESS_GONE'
+
+  constructor({ cluster, origin }: AgentConfig, cause: unknown) {
+    const problem = `cluster.bind (${origin.whereIs('cluster.bind')}) has the address ${cluster.bind.ip}, but this host has ${ownAddressesText()}`
+    const advice =
+      'Write the right address, or set cluster.interface instead, which follows each change'
+    super(`${problem}. ${advice}`, { cause })
+  }
+}
+
+/**
+ * Starts Muster's own gossip, or connects to the real Serf agent of this host.
+ * @returns `gossip`: the same object as `serf`, or undefined if a real Serf agent is used.
+ * `keyring`: the current keys of gossip, undefined without encryption
+ * @throws the errors of `startSerf` and `startRemoteSerf`
+ */
+export async function startEngine(
+  config: AgentConfig,
+  tags: Record<string, string>,
+  deps: Deps,
+  scope: Scope,
+  signal: AbortSignal,
+): Promise<{
+  readonly serf: Engine
+  readonly gossip: Serf | undefined
+  readonly keyring: Keyring | undefined
+}> {
+  const { engine, rpc, rpc_auth: authKey } = config.cluster
+  // With the engine `serf`, `rpc` is never false, but the compiler does not know that.
+  if (engine === 'muster' || rpc === false) {
+    for (const warning of keyWarnings(config)) deps.log.warn({}, toSentence(warning))
+    const serfConfig = serfConfigOf(config, tags)
+    const starting = startSerf(serfConfig, deps, signal).catch((failure: unknown) => {
+      const isGone = failure instanceof Error && hasCode(failure.cause, 'EADDRNOTAVAIL')
+      throw isGone ? new AddressGoneError(config, failure) : failure
+    })
+    const gossip = scope.use(await starting)
+    return { serf: gossip, gossip, keyring: serfConfig.keyring }
+  }
+  const name = config.node.isNamed ? config.node.name : undefined // undefined accepts any name
+  const log = componentLog(deps.log, 'serf')
+  const serf = scope.use(await startRemoteSerf({ rpc, authKey, name, tags }, { ...deps, log }, signal))
+  return { serf, gossip: undefined, keyring: undefined }
+}
+
+/** Says that strangers can join. A real Serf agent has its own key, which this agent does not know. */
+export function keyWarnings({ cluster: { engine, keys, bind } }: AgentConfig): Warning[] {
+  const isOpen = engine === 'muster' && keys === undefined && !/^127\.|^::1$/.test(bind.ip)
+  return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []
+}
+
+function serfConfigOf({ node, cluster }: AgentConfig, tags: Record<string, string>): SerfConfig {
+  return {
+    name: node.name,
+    tags,
+    bind: cluster.bind,
+    profile: cluster.profile,
+    compress: cluster.compress,
+    protocol: cluster.protocol,
+    snapshotPath: cluster.snapshot,
+    rejoinAfterLeave: cluster.rejoin_after_leave,
+    reconnectIntervalMs: cluster.reconnect_interval,
+    reconnectTimeoutMs: cluster.reconnect_timeout,
+    tombstoneTimeoutMs: cluster.tombstone_timeout,
+    broadcastTimeoutMs: cluster.broadcast_timeout,
+    userEventBytesMax: cluster.user_event_size_limit,
+    queryBytesMax: cluster.query_size_limit,
+    queryResponseBytesMax: cluster.query_response_size_limit,
+    resolveConflicts: !cluster.disable_name_resolution,
+    keyringPath: cluster.keyring,
+    keyGraceMs: cluster.key_grace,
+    advertise: cluster.advertise,
+    keyring: cluster.keys && new Keyring([...cluster.keys]),
+  }
+}

@@ -1,0 +1,51 @@
+import type { Deps, Scope } from '../../base/index.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import { watchAddress } from '../../config/drivers/own-address.ts'
+
+interface FollowDeps extends Omit<Deps, 'random'> {
+  readonly readConfig: () => AgentConfig
+  /** Starts the agent anew. Services and HAProxy keep running. */
+  readonly restart: () => void
+}
+
+/** A setting has an address that this host has lost. */
+export interface AddressWarning {
+  readonly code: 'address-gone'
+  readonly place: string
+  readonly ip: string
+  readonly present: string
+}
+
+/**
+ * Restarts the agent when the host's address changes, unless the next agent would use the old one, too.
+ * @param ip the address that other members use for this one
+ * @returns the warnings for that case
+ */
+export function followAddress(
+  ip: string,
+  { clock, log, readConfig, restart }: FollowDeps,
+  scope: Scope,
+): () => AddressWarning[] {
+  let warnings: AddressWarning[] = []
+  const onLook = (present: string | undefined) => {
+    warnings = []
+    if (present === undefined) return
+    const place = settingWith(ip, readConfig)
+    if (place !== undefined) return void warnings.push({ code: 'address-gone', place, ip, present })
+    log.info({ from: ip, to: present }, 'this host has another address; the agent starts anew')
+    restart()
+  }
+  watchAddress(ip, onLook, clock, scope)
+  return () => warnings
+}
+
+/** Returns the setting that keeps the next agent from using another address. */
+function settingWith(ip: string, readConfig: () => AgentConfig): string | undefined {
+  try {
+    const { advertise, bind } = readConfig().cluster
+    if (advertise?.ip === ip) return 'cluster.advertise'
+    return bind.ip === ip ? 'cluster.bind' : undefined
+  } catch {
+    return 'the configuration, which has an error (see muster plan),'
+  }
+}

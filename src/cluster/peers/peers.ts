@@ -1,0 +1,70 @@
+import {
+  type ApiBackend,
+  askPeer,
+  CERTIFICATES_PATH,
+  NotFoundError,
+  RefusedError,
+  type RingKeys,
+  startPeerApi,
+} from '../../api/index.ts'
+import { componentLog, formatAddress, type Log, messageOf, type Scope } from '../../base/index.ts'
+import type { Engine } from '../../serf/index.ts'
+import type { AgentConfig } from '../../config/index.ts'
+
+interface PeersDeps {
+  readonly log: Log
+  readonly serf: Engine
+  /** Undefined if gossip is not encrypted. */
+  readonly ring: RingKeys | undefined
+  readonly backend: () => ApiBackend | undefined
+}
+
+export interface Peers {
+  /** Sends a request to another agent. */
+  readonly askNode: ApiBackend['askNode']
+  /** Asks another balancer for its certificates. Undefined without a ring key or a balancer key. */
+  readonly askBalancer: ((node: string) => ReturnType<ApiBackend['askNode']>) | undefined
+}
+
+/**
+ * Lets the agents of the ring ask each other for longer data than fits into a Serf query. Without a
+ * ring key, there is no such connection. If the port is taken, only this node cannot be asked.
+ */
+export async function startPeers(
+  { cluster, api }: Pick<AgentConfig, 'cluster' | 'api'>,
+  { log, serf, ring, backend }: PeersDeps,
+  scope: Scope,
+): Promise<Peers> {
+  const { balancer_key: balancerKey } = cluster
+  const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
+  if (ring !== undefined && api.peer_port !== false) {
+    // With port 0, the system has chosen the port of gossip.
+    const address = { ip: cluster.bind.ip, port: portFor(cluster.bind.port || serf.local().port) }
+    const deps = { log: componentLog(log, 'api'), balancerKey, backend }
+    try {
+      const isMember = (ip: string) =>
+        serf.members().some(one => one.ip === ip && one.status === 'alive')
+      scope.use(await startPeerApi(address, ring, deps, isMember))
+    } catch (failure) {
+      const fields = { address: formatAddress(address), reason: messageOf(failure) }
+      log.warn(fields, 'other agents cannot ask this one for logs or restarts; all else works')
+    }
+  }
+  const ask =
+    (keys: RingKeys | undefined): Peers['askNode'] =>
+    (node, request) => {
+      const member = serf.members().find(({ name }) => name === node)
+      if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
+      if (keys === undefined || api.peer_port === false) throw new RefusedError(NO_KEY)
+      return askPeer(node, { ip: member.ip, port: portFor(member.port) }, keys, request)
+    }
+  const askAsBalancer = ring && balancerKey && ask({ keys: [balancerKey] })
+  return {
+    askNode: ask(ring),
+    askBalancer:
+      askAsBalancer && (node => askAsBalancer(node, { method: 'GET', path: CERTIFICATES_PATH })),
+  }
+}
+
+const NO_KEY =
+  'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT'

@@ -1,0 +1,32 @@
+import type { PlanReport } from '../api/index.ts'
+import { hideSetting } from '../base/index.ts'
+import type { AgentConfig } from './load.ts'
+import { isRecord } from './settings.ts'
+
+const CHANGES_MAX = 256
+
+/**
+ * Returns the changed settings in the order of the new file. Deleted settings come last. Secret
+ * values are replaced.
+ */
+export function settingChanges(oldSettings: object, next: AgentConfig): PlanReport['settings'] {
+  const oldValues = leavesOf(oldSettings)
+  const newValues = leavesOf(next.origin.settings)
+  const paths = [...new Set([...newValues.keys(), ...oldValues.keys()])]
+  return paths
+    .map(path => ({ path, from: oldValues.get(path), to: newValues.get(path) }))
+    .filter(({ from, to }) => JSON.stringify(from) !== JSON.stringify(to))
+    .slice(0, CHANGES_MAX)
+    .map(change => ({ ...hideSetting(change), where: next.origin.whereIs(change.path) }))
+}
+
+/** Maps the path of each value to the value. A list is one value. */
+export function leavesOf(settings: object, prefix = ''): Map<string, unknown> {
+  const leaves = new Map<string, unknown>()
+  for (const [key, value] of Object.entries(settings)) {
+    const path = prefix === '' ? key : `${prefix}.${key}`
+    if (!isRecord(value)) leaves.set(path, value)
+    else for (const [inner, leaf] of leavesOf(value, path)) leaves.set(inner, leaf)
+  }
+  return leaves
+}

@@ -1,0 +1,96 @@
+import * as z from 'zod'
+import { hintFor, isSecretSetting, mayShowSecret } from '../base/index.ts'
+import { HIDDEN_PROBLEM, type Problem, PROBLEMS_SHOWN } from './problems.ts'
+import { schemasAt } from './schema-walk.ts'
+import type { Path, Source } from './source.ts'
+
+/**
+ * Checks a document, such as `muster.yaml`, against a schema.
+ * @param ignoresConflicts allows conflicts between settings, which another source may resolve
+ */
+export function checkAgainst<T extends z.ZodType>(
+  schema: T,
+  source: Source,
+  ignoresConflicts = false,
+): { value?: z.output<T>; problems: readonly Problem[] } {
+  if (source.problems.length > 0) return { problems: source.problems }
+  const result = schema.safeParse(source.value)
+  if (result.success) return { value: result.data, problems: [] }
+  const issues = result.error.issues.filter(issue => !ignoresConflicts || !isConflict(issue))
+  return { problems: issues.flatMap(issue => problemsOf(issue, [], { ...source, schema })) }
+}
+
+/** True if the issue was made by `conflict` in base/schema.ts. */
+function isConflict(issue: Issue): boolean {
+  return issue.code === 'custom' && issue.params?.['isConflict'] === true
+}
+
+type SourceWithSchema = Source & { readonly schema: z.ZodType }
+type Issue = z.core.$ZodIssue
+
+function problemsOf(issue: Issue, parent: Path, source: SourceWithSchema): Problem[] {
+  const path = [...parent, ...issue.path]
+  if (issue.code === 'unrecognized_keys')
+    return issue.keys.map((key, i) =>
+      i < PROBLEMS_SHOWN ? unknownKey(key, path, source) : HIDDEN_PROBLEM,
+    )
+  if (issue.code === 'invalid_union') {
+    // Several types are allowed. Report only the errors inside the type that the user chose.
+    const chosen = issue.errors.find(issues => issues.length > 0 && !issues.some(isWrongType))
+    if (chosen !== undefined) return chosen.flatMap(inner => problemsOf(inner, path, source))
+  }
+  if (issue.code === 'invalid_key') return [invalidName(issue, path, source)]
+  return [{ path: path.join('.'), ...messageFor(issue, path, source) }]
+}
+
+function messageFor(issue: Issue, path: Path, source: Source): Omit<Problem, 'path'> {
+  let value: unknown = source.value
+  for (const key of path) value = (value as Record<PropertyKey, unknown> | undefined)?.[key]
+  const parent = path.slice(0, -1)
+  const messageWith = (text: string) => ({ message: `${nameOf(path)}: ${text}`, ...source.place(path) })
+  if (isConflict(issue)) return messageWith(issue.message)
+  if (value === undefined)
+    return {
+      message: `${nameOf(parent)}: "${String(path.at(-1))}" is missing`,
+      ...source.place(parent),
+    }
+  if (value === null && issue.code === 'invalid_type')
+    return messageWith('is empty; add settings, or delete the key')
+  const isSecret = isSecretSetting(path.join('.')) || mayShowSecret(JSON.stringify(value))
+  const isQuoted = issue.message.includes('"')
+  return messageWith(isSecret || isQuoted ? issue.message : `${issue.message}, not ${shortJson(value)}`)
+}
+
+/** True if the value itself has the wrong type, not a part of it. */
+function isWrongType(issue: Issue): boolean {
+  return issue.path.length === 0 && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
+}
+
+function unknownKey(key: string, path: Path, source: SourceWithSchema): Problem {
+  const objects = schemasAt(source.schema, path).filter(schema => schema instanceof z.ZodObject)
+  const known = objects.flatMap(({ shape }) => Object.keys(shape))
+  const place = source.place(path, key)
+  const inside = path.length === 0 ? '' : ` in ${path.join('.')}`
+  const details = [...(place?.details ?? []), `  allowed${inside}: ${known.join(', ')}`]
+  const message = `unknown key "${key}"${inside}${hintFor(key, known)}`
+  return { path: [...path, key].join('.'), message, ...place, details }
+}
+
+/** Reports an invalid name that the user has chosen, such as the name of a service. */
+function invalidName(issue: z.core.$ZodIssueInvalidKey, path: Path, source: Source): Problem {
+  const key = String(path.at(-1) ?? '')
+  const rule = issue.issues[0]?.message ?? 'not allowed here'
+  const text =
+    key === '' ? 'a key is empty; write KEY=VALUE' : `"${key}" is not allowed as a name: ${rule}`
+  const parent = path.slice(0, -1)
+  return { path: path.join('.'), message: `${nameOf(parent)}: ${text}`, ...source.place(parent, key) }
+}
+
+function nameOf(path: Path): string {
+  return path.length === 0 ? 'the file' : path.join('.')
+}
+
+function shortJson(value: unknown): string {
+  const text = JSON.stringify(value) ?? typeof value
+  return text.length > 60 ? `${text.slice(0, 57)}…` : text
+}

@@ -1,0 +1,121 @@
+import { createHash } from 'node:crypto'
+import * as z from 'zod'
+import { messageOf } from '../base/index.ts'
+import { lastGoodKeyringPath, parseSecretJson } from '../serf/index.ts'
+import type { ConfigWorld } from './drivers/world.ts'
+import type { Reporter } from './problems.ts'
+import type { Settings } from './schema.ts'
+
+const KEY_RULE = 'a key is 16, 24 or 32 bytes in base64; to make one: head -c 32 /dev/urandom | base64'
+
+/**
+ * Reads the keys of gossip.
+ * @returns `keys`: the primary key first. Undefined: no encryption, or a problem. `keyring`: the file
+ * in which the agent saves changed keys
+ */
+export function readKeys(
+  { cluster: { encrypt, keyring }, state_dir }: Settings,
+  world: ConfigWorld,
+  report: Reporter,
+): { readonly keys: Uint8Array[] | undefined; readonly keyring: string | undefined } {
+  if (encrypt !== undefined && keyring !== undefined) {
+    report.problem(
+      'cluster.encrypt',
+      'not allowed together with a keyring; put the key into the keyring file',
+    )
+  }
+  if (keyring !== undefined) return { keyring, keys: readKeyring(keyring, world, report) }
+  const key = readKey('cluster.encrypt', encrypt, report)
+  if (key === undefined) return { keyring, keys: undefined }
+  // The file belongs to this `encrypt`. So another `encrypt` starts anew, and no earlier key works.
+  const id = createHash('sha256').update('muster keyring').update(key).digest('hex').slice(0, 16)
+  const saved = `${state_dir}/keyring-${id}.json`
+  return { keyring: saved, keys: world.exists(saved) ? readKeyring(saved, world, report) : [key] }
+}
+
+/** Reads the balancer key. Undefined: there is none, or a problem. */
+export function readBalancerKey(
+  { cluster, balancer }: Settings,
+  ringKeys: readonly Uint8Array[] | undefined,
+  report: Reporter,
+): Uint8Array | undefined {
+  const setting = 'cluster.balancer_key'
+  const key = readKey(setting, cluster.balancer_key, report)
+  if (key === undefined) return undefined
+  if (ringKeys?.some(ringKey => Buffer.from(ringKey).equals(key)))
+    report.problem(setting, 'is the ring key, which all hosts have; make another one: muster keygen')
+  if (balancer === undefined)
+    report.warn(`${setting} gives all TLS keys, and this host is no balancer; remove it here`)
+  return key
+}
+
+function readKey(setting: string, text: string | undefined, report: Reporter): Uint8Array | undefined {
+  const key = keyFrom(text)
+  if (text !== undefined && key === undefined) report.problem(setting, `this is not a key; ${KEY_RULE}`)
+  return key
+}
+
+/**
+ * Reads the keyring file or, if its content is damaged, the last good copy. If the file cannot
+ * be read at all, the copy is not used, because the file may contain newer keys.
+ */
+function readKeyring(path: string, world: ConfigWorld, report: Reporter): Uint8Array[] | undefined {
+  let text: string | undefined
+  try {
+    text = world.readText(path)
+    return parseKeyring(text)
+  } catch (error) {
+    const problem = `${path}: ${messageOf(error)}`
+    const copyPath = lastGoodKeyringPath(path)
+    const isDamaged = text !== undefined
+    const keys = isDamaged ? readCopy(copyPath, world) : undefined
+    if (keys === undefined) report.problem('cluster.keyring', problem)
+    else report.warn(`cluster.keyring: ${problem}; using the keys of ${copyPath}`)
+    return keys
+  }
+}
+
+function readCopy(path: string, world: ConfigWorld): Uint8Array[] | undefined {
+  try {
+    return parseKeyring(world.readText(path))
+  } catch {
+    return undefined
+  }
+}
+
+/** @throws SyntaxError */
+function parseKeyring(text: string): Uint8Array[] {
+  const list = parseSecretJson(text)
+  if (!Array.isArray(list) || list.length === 0)
+    throw new SyntaxError('is not a JSON list with at least one key')
+  return list.map((entry, index) => {
+    const key = keyFrom(entry)
+    if (key === undefined) throw new SyntaxError(`entry ${index + 1} is not a key; ${KEY_RULE}`)
+    return key
+  })
+}
+
+function keyFrom(text: unknown): Uint8Array | undefined {
+  if (typeof text !== 'string' || !/^[A-Za-z0-9+/]+={0,2}$/.test(text)) return undefined
+  const key = Buffer.from(text, 'base64')
+  return [16, 24, 32].includes(key.length) ? new Uint8Array(key) : undefined
+}
+
+const TagsSchema = z.record(z.string(), z.string())
+
+/** Reads the tags that were set at run time. */
+export function readTagsFile(
+  path: string,
+  world: ConfigWorld,
+  report: Reporter,
+): Record<string, string> {
+  if (!world.exists(path)) return {}
+  try {
+    const tags = TagsSchema.safeParse(JSON.parse(world.readText(path)))
+    if (tags.success) return tags.data
+    throw new SyntaxError('is not a JSON map of text to text')
+  } catch (error) {
+    report.problem('cluster.tags_file', `${path}: ${messageOf(error)}`)
+    return {}
+  }
+}

@@ -1,0 +1,133 @@
+import * as z from 'zod'
+import { parseHostPort } from '../base/index.ts'
+import { address, count, duration, flag, listOf, path, section, text } from '../base/schema.ts'
+import { isClusterName } from '../joining/index.ts'
+
+const PEER_RULE = 'takes an address such as 10.0.0.2 or seed.example.org:7946'
+const peers = listOf(
+  PEER_RULE,
+  z
+    .string(PEER_RULE)
+    .refine(
+      peer => parseHostPort(peer, 7946) !== undefined,
+      'is not an address; write host, host:port or [ipv6]:port',
+    ),
+).prefault([])
+
+/** 30 days. Few members are offline for longer, and a removed key must not work for ever. */
+const KEY_GRACE_MS_MAX = 30 * 24 * 3_600_000
+
+/** The settings of gossip. Most have the same name as in Serf. Durations are in ms. */
+export const cluster = section({
+  engine: z
+    .enum(['muster', 'serf'], 'takes muster or serf')
+    .default('muster')
+    .describe(
+      '`serf`: the agent does not gossip itself, but uses the `serf agent` at the address in `rpc`.',
+    ),
+  bind: address(7946).prefault('0.0.0.0:7946').describe('The address for gossip, on UDP and TCP.'),
+  advertise: address(0)
+    .optional()
+    .describe('The address that other members use, if it is not `bind`. Default port: that of `bind`.'),
+  interface: text
+    .optional()
+    .describe(
+      'Bind to the first address of this network interface. If that address changes, the agent follows.',
+    ),
+  join: peers.describe(
+    'Members to join. One answer is enough to join. The agent keeps trying the others.',
+  ),
+  retry_join: peers.describe('The same as `join`. Serf has both names.'),
+  retry_interval: duration
+    .prefault('30s')
+    .describe('The longest pause between attempts to join. Values below 1s count as 1s.'),
+  retry_max: count(1e9).optional().describe('No effect. The agent never gives up.'),
+  replay: flag.default(false).describe('Replay old user events when joining.'),
+  discover: text
+    .refine(isClusterName, 'takes at most 57 letters, digits and -, because it becomes a DNS name')
+    .optional()
+    .describe(
+      'Find the agents of the cluster with this name on the local network by mDNS, and join them.',
+    ),
+  mdns: section({
+    interface: text.optional().describe('Default: `interface` if it is set, otherwise all.'),
+    disable_ipv4: flag.default(false).describe('Do not use mDNS over IPv4.'),
+    disable_ipv6: flag.default(false).describe('Do not use mDNS over IPv6.'),
+  }).describe('Options of `discover`.'),
+  profile: z
+    .enum(['lan', 'wan', 'local'], 'takes lan, wan or local')
+    .default('lan')
+    .describe('Timing of gossip.'),
+  encrypt: text
+    .optional()
+    .describe(
+      'The ring key, which makes a host a member: 16, 24 or 32 bytes in base64. After `muster keys --rotate`, ' +
+        'the agent uses the newer key in `state_dir`, until you write another key here ([keys.md](keys.md)).',
+    ),
+  balancer_key: text
+    .optional()
+    .describe(
+      'Only on balancers, and the same on all of them: guards the certificates and the account at their ' +
+        'authority. It has the form of a ring key. With a new one, all certificates are ordered again.',
+    ),
+  keyring: path
+    .optional()
+    .describe(
+      "Serf's keyring file: a JSON list of base64 keys, the primary key first. If the file is damaged, the " +
+        'agent uses its last good copy, `FILE.last-good`.',
+    ),
+  key_grace: duration
+    .refine(ms => ms <= KEY_GRACE_MS_MAX, 'takes at most 720h')
+    .prefault('0s')
+    .describe(
+      'How long a member that was offline can still join with a removed key. During this time, anybody with ' +
+        'that key can join, read gossip and get the current keys.',
+    ),
+  snapshot: path
+    .optional()
+    .describe('The known members, to rejoin after a restart. Default `<state_dir>/serf.snapshot`.'),
+  rejoin_after_leave: flag.default(false).describe('Rejoin from the snapshot even after a leave.'),
+  tags_file: path
+    .optional()
+    .describe('The file for tags that are set at run time. Not allowed together with `node.tags`.'),
+  compress: flag.default(true).describe('Compress gossip.'),
+  protocol: z
+    .int('takes 4 or 5')
+    .min(4, '2 and 3 have no queries, which muster needs; write 4 or 5')
+    .max(5, 'takes 4 or 5')
+    .default(5)
+    .describe("Serf's protocol number, 4 or 5."),
+  rpc: z
+    .union([z.literal(false), address(7373)], 'takes an address such as 127.0.0.1:7373, or false')
+    .optional()
+    .describe(
+      "The TCP address for Serf's RPC, which Muster's own commands do not need. Default: `false`, but " +
+        '`127.0.0.1:7373` for `muster serf agent` and for the engine `serf`.',
+    ),
+  rpc_auth: text
+    .optional()
+    .describe(
+      'The key that clients of `rpc` must send. Without it, each local user has the rights of a member.',
+    ),
+  broadcast_timeout: duration
+    .prefault('5s')
+    .describe(
+      'Maximum wait for each message about a leave or changed tags. Values below 1s count as 1s.',
+    ),
+  reconnect_interval: duration
+    .prefault('30s')
+    .describe('The pause between two attempts to reconnect to a failed member.'),
+  reconnect_timeout: duration.prefault('24h').describe('A failed member is forgotten after this time.'),
+  tombstone_timeout: duration
+    .prefault('24h')
+    .describe('A member that left is forgotten after this time.'),
+  user_event_size_limit: count(9216).default(512).describe('Maximum size of a user event, in bytes.'),
+  query_size_limit: count(65_000).default(1024).describe('Maximum size of a query, in bytes.'),
+  query_response_size_limit: count(65_000)
+    .default(1024)
+    .describe('Maximum size of an answer, in bytes.'),
+  disable_name_resolution: flag
+    .default(false)
+    .describe('If two nodes have the same name, do not let the members vote which one keeps it.'),
+  skip_leave_on_interrupt: flag.default(false).describe('On SIGINT the agent stops without leaving.'),
+})

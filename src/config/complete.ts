@@ -1,0 +1,259 @@
+import { isIP } from 'node:net'
+import { type Address, messageOf } from '../base/index.ts'
+import { replicasOf, type ServiceSpec } from '../supervisor/index.ts'
+import { parseHandler } from '../handlers/index.ts'
+import type { ConfigWorld } from './drivers/world.ts'
+import { readBalancerKey, readKeys, readTagsFile } from './cluster-files.ts'
+import { readEnvFiles } from './env-files.ts'
+import type { Reporter } from './problems.ts'
+import type { Settings } from './schema.ts'
+
+type ClusterSettings = Settings['cluster']
+
+export type BalancerSettings = NonNullable<Settings['balancer']> & {
+  /** The path of HAProxy's configuration file. */
+  readonly config: string
+  /** The same settings without defaults, as the user has written them. */
+  readonly source: object
+}
+
+/** The settings and what this machine adds: names, addresses, keys and tags. */
+export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster'> & {
+  /** `isNamed`: the user has set `name`. Otherwise `name` is the host's name. */
+  readonly node: { readonly name: string; readonly isNamed: boolean }
+  /** `keys`: the keys of gossip, the primary key first. Undefined: gossip is not encrypted. */
+  readonly cluster: Omit<ClusterSettings, 'balancer_key'> & {
+    readonly balancer_key: Uint8Array | undefined
+    readonly snapshot: string
+    readonly rpc: Address | false
+    readonly keys: readonly Uint8Array[] | undefined
+  }
+  readonly api: { readonly socket: string }
+  readonly services: readonly ServiceSpec[]
+  readonly balancer?: BalancerSettings | undefined
+}
+
+/** The address where a Serf agent offers its RPC by default. */
+export const SERF_RPC: Address = { ip: '127.0.0.1', port: 7373 }
+
+/** Linux allows 108 bytes for a unix socket's path. HAProxy adds a suffix while it binds. */
+const SOCKET_PATH_BYTES_MAX = 96
+/** The longest socket name in `run_dir`, such as `/haproxy-master.sock`, with some reserve. */
+const SOCKET_NAME_BYTES = 30
+
+/**
+ * Adds names and addresses of this machine, and keys and tags from files. The result is valid
+ * only if no problem was reported.
+ * @param source the settings without defaults
+ */
+export function completeSettings(
+  settings: Settings,
+  source: unknown,
+  world: ConfigWorld,
+  report: Reporter,
+): CompleteSettings {
+  const { node, api, run_dir, state_dir, balancer } = settings
+  const sections = source as { readonly cluster: object; readonly balancer: object }
+  const socket = api.socket ?? `${run_dir}/agent.sock`
+  checkPathLength('api.socket', socket, SOCKET_PATH_BYTES_MAX, report)
+  checkPathLength('run_dir', run_dir, SOCKET_PATH_BYTES_MAX - SOCKET_NAME_BYTES, report)
+  const cluster = clusterOf(settings, world, report)
+  if (cluster.engine === 'serf') checkSerfEngine(cluster, sections.cluster, report)
+  checkAcme(settings, report)
+  checkDashboardHost(settings, report)
+  const { ip } = cluster.bind
+  // Containers are published on this address, processes are only probed there.
+  const ipFor = ({ image }: { readonly image?: unknown }) =>
+    isWildcard(ip) && image === undefined ? '127.0.0.1' : ip
+  for (const handler of settings.event_handlers) checkHandler(handler, report)
+  return {
+    ...settings,
+    node: {
+      name: node.name ?? world.hostName(),
+      isNamed: node.name !== undefined,
+      tags: tagsOf(settings, world, report),
+    },
+    cluster,
+    services: Object.entries(settings.services).flatMap(([name, service]) => {
+      const files = envFilesOf(name, service, world, report)
+      return replicasOf(name, service, ipFor(service)).map(spec => ({ ...spec, ...files }))
+    }),
+    balancer: balancer && {
+      ...balancer,
+      config: balancer.config ?? `${state_dir}/haproxy.cfg`,
+      source: sections.balancer,
+    },
+    api: { ...api, socket },
+  }
+}
+
+function envFilesOf(
+  name: string,
+  service: Settings['services'][string],
+  world: ConfigWorld,
+  report: Reporter,
+): Pick<ServiceSpec, 'envFiles'> {
+  if (service.env_file === undefined) return {}
+  try {
+    return { envFiles: readEnvFiles(service, world) }
+  } catch (error) {
+    report.problem(`services.${name}.env_file`, messageOf(error))
+    return {}
+  }
+}
+
+function clusterOf(settings: Settings, world: ConfigWorld, report: Reporter) {
+  const { cluster, state_dir } = settings
+  const { engine, key_grace, join, retry_join, advertise } = cluster
+  const { keys, keyring } = readKeys(settings, world, report)
+  if ((cluster.retry_max ?? 0) > 0)
+    report.warn('cluster.retry_max has no effect: muster tries to join for ever')
+  if (key_grace > 0 && keys === undefined)
+    report.warn('cluster.key_grace has no effect: gossip is not encrypted')
+  checkDiscovery(cluster, world, report)
+  const atLeast1s = (key: 'retry_interval' | 'broadcast_timeout') => {
+    if (cluster[key] < 1000) report.warn(`cluster.${key} is too low; set to 1s`)
+    return Math.max(cluster[key], 1000)
+  }
+  const bind = bindOf(cluster, world, report)
+  return {
+    ...cluster,
+    join: [...new Set([...join, ...retry_join])],
+    bind,
+    rpc: cluster.rpc ?? (engine === 'serf' && SERF_RPC),
+    advertise: advertise && { ip: advertise.ip, port: advertise.port || bind.port },
+    keys,
+    keyring,
+    balancer_key: readBalancerKey(settings, keys, report),
+    tags_file: engine === 'serf' ? undefined : cluster.tags_file, // Serf's own agent keeps the tags
+    snapshot: cluster.snapshot ?? `${state_dir}/serf.snapshot`,
+    retry_interval: atLeast1s('retry_interval'),
+    broadcast_timeout: atLeast1s('broadcast_timeout'),
+  }
+}
+
+/** The settings of `cluster` that have an effect if a real Serf agent is the engine. */
+const SERF_ENGINE_KEYS = ['engine', 'rpc', 'rpc_auth', 'join', 'retry_join', 'retry_interval', 'replay']
+
+function checkSerfEngine(
+  { rpc }: Pick<ClusterSettings, 'rpc'>,
+  section: object,
+  report: Reporter,
+): void {
+  if (rpc === false) report.problem('cluster.rpc', 'must be an address if the engine is serf')
+  const ignored = Object.keys(section).filter(key => !SERF_ENGINE_KEYS.includes(key))
+  if (ignored.length === 0) return
+  report.warn(
+    `cluster: ${ignored.join(', ')} has no effect with the engine serf; configure the serf agent`,
+  )
+}
+
+function checkDiscovery(
+  { discover, mdns }: ClusterSettings,
+  world: ConfigWorld,
+  report: Reporter,
+): void {
+  if (mdns.interface && world.addressesOf(mdns.interface) === undefined)
+    report.problem('cluster.mdns.interface', `there is no network interface "${mdns.interface}"`)
+  if (discover === undefined && Object.values(mdns).some(Boolean))
+    report.warn('cluster.mdns has no effect without cluster.discover')
+  if (discover !== undefined && mdns.disable_ipv4 && mdns.disable_ipv6)
+    report.warn('cluster.discover finds nobody: mDNS is disabled over IPv4 and IPv6')
+}
+
+/** Returns `bind`, with an address of `interface` instead of a wildcard such as 0.0.0.0. */
+function bindOf(
+  { bind, interface: name }: ClusterSettings,
+  world: ConfigWorld,
+  report: Reporter,
+): Address {
+  if (name === undefined) return bind
+  const problem = (sentence: string) => {
+    report.problem('cluster.interface', sentence)
+    return bind // not used, because the agent does not start
+  }
+  const addresses = world.addressesOf(name)
+  if (addresses === undefined)
+    return problem(
+      `there is no network interface "${name}" with an address; this host has ${world.ownAddressesText()}`,
+    )
+  if (!isWildcard(bind.ip)) {
+    if (addresses.includes(bind.ip)) return bind
+    return problem(`${name} does not have the address ${bind.ip}`)
+  }
+  const usable = addresses.filter(ip => !/^(fe80:|169\.254\.)/i.test(ip)) // not link-local
+  const ip = usable.find(address => isIP(address) === 4) ?? usable[0]
+  return ip === undefined ? problem(`${name} has no address to bind to`) : { ip, port: bind.port }
+}
+
+function tagsOf(
+  { node, cluster, balancer }: Settings,
+  world: ConfigWorld,
+  report: Reporter,
+): Record<string, string> {
+  const { tags_file, engine } = cluster
+  if (tags_file !== undefined && Object.keys(node.tags).length > 0)
+    report.problem(
+      'cluster.tags_file',
+      'not allowed together with node.tags; put the tags into the file',
+    )
+  for (const key of Object.keys(node.tags))
+    if (key.startsWith('pool.'))
+      report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.pool`)
+  const usesTagsFile = tags_file !== undefined && engine === 'muster'
+  const tags = usesTagsFile ? readTagsFile(tags_file, world, report) : node.tags
+  // Members find the balancers by this role.
+  return balancer === undefined ? tags : { ...tags, role: tags['role'] ?? 'balancer' }
+}
+
+function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Reporter): void {
+  for (const [name, { tls }] of Object.entries(balancer?.frontends ?? {})) {
+    const setting = `balancer.frontends.${name}.tls.hosts`
+    const wildcard = tls?.hosts.find(host => host.startsWith('*.'))
+    if (wildcard !== undefined && acme.dns_hook === undefined)
+      report.problem(setting, `${wildcard} needs acme.dns_hook, because the authority checks it in DNS`)
+    if ((tls?.hosts.length ?? 0) === 0) continue
+    if ((node.tags['role'] ?? 'balancer') !== 'balancer')
+      report.problem(
+        setting,
+        'needs the tag role=balancer, by which balancers find each other; remove node.tags.role',
+      )
+    // HAProxy's file has the paths without quotes, and in `map(…)`, where a comma would end them.
+    if (!/^[\w.:@/=+-]+$/.test(state_dir))
+      report.problem(setting, 'needs a state_dir of letters, digits and _ . : @ / = + -')
+  }
+}
+
+function checkDashboardHost({ balancer, dashboard: { host } }: Settings, report: Reporter): void {
+  // An own template can have its own `bind` lines.
+  if (host === undefined || !balancer || !['slots', 'named'].includes(balancer.template)) return
+  const frontends = Object.values(balancer.frontends).filter(({ mode }) => mode === 'http')
+  const names = [host, host.replace(/^[^.]+/, '*')]
+  const hasCertificate = frontends.some(
+    ({ tls, bind }) =>
+      tls?.certificates.length ||
+      tls?.hosts.some(name => names.includes(name)) ||
+      bind.some(line => / ssl( |$)/.test(line)),
+  )
+  if (!hasCertificate)
+    report.problem('dashboard.host', `needs HTTPS; add ${host} to tls.hosts of a frontend`)
+  if (frontends.some(({ routes }) => routes.some(route => route.host.includes(host))))
+    report.problem('dashboard.host', `${host} has a route; the page needs a name of its own`)
+}
+
+function checkHandler(handler: string, report: Reporter): void {
+  try {
+    parseHandler(handler)
+  } catch (error) {
+    report.problem('event_handlers', messageOf(error))
+  }
+}
+
+function checkPathLength(setting: string, path: string, bytesMax: number, report: Reporter): void {
+  if (Buffer.byteLength(path) > bytesMax)
+    report.problem(setting, `${path} is too long for unix sockets; at most ${bytesMax} bytes`)
+}
+
+function isWildcard(ip: string): boolean {
+  return ip === '0.0.0.0' || ip === '::'
+}

@@ -1,0 +1,282 @@
+import { isIPv6 } from 'node:net'
+import { formatAddress, messageOf, nearest } from '../base/index.ts'
+import { checkAgainst } from './check.ts'
+import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, commandSource } from './command.ts'
+import { type CompleteSettings, completeSettings, SERF_RPC } from './complete.ts'
+import { type ConfigWorld, systemWorld } from './drivers/world.ts'
+import { assertNoProblems, type Problem, type Reporter } from './problems.ts'
+import { checkRootPaths } from './root-paths.ts'
+import { FileSchema } from './schema.ts'
+import { resolvePath, resolvePaths } from './schema-walk.ts'
+import { isRecord, setAt, type Setting, SETTINGS, valueFromText, variableOf } from './settings.ts'
+import { servicesDirSource } from './services-dir.ts'
+import { mergeSources, type Source, serfSource, yamlSource } from './source.ts'
+import { EMPTY_SOURCE } from './text-file.ts'
+
+type Variables = Readonly<Record<string, string | undefined>>
+
+/** The file that is read if it exists and no other file is given. */
+export const DEFAULT_FILE = '/etc/muster/muster.yaml'
+
+export interface ConfigInput {
+  /** Files and directories, in the order of the command line. */
+  readonly files?: readonly { readonly kind: 'file' | 'dir'; readonly path: string }[]
+  /** Maps a flag without dashes to its values. A repeatable flag can have several. */
+  readonly flags?: Readonly<Record<string, readonly string[]>>
+  /** Only variables whose names begin with `MUSTER_` are used. */
+  readonly env?: Variables
+  /** A program and its arguments, for the service `web`. The `CMD` of a container's image. */
+  readonly command?: readonly string[]
+  /** True for the command `serf agent`: all files are Serf's, except `.yaml` and `.yml`. */
+  readonly serf?: boolean
+  /** Returns the content of a configuration file. Default: reads the file. */
+  readonly textOf?: (path: string) => string
+  /** Replaces the defaults of `state_dir` and `run_dir`. */
+  readonly dirs?: { readonly state: string; readonly run: string }
+}
+
+/** All settings with their defaults, checked and frozen. */
+export interface AgentConfig extends CompleteSettings {
+  /** The service of `ConfigInput.command`. The agent prints its output as it is, and ends when it fails for good. */
+  readonly mainService: string | undefined
+  /** Sentences for the log, for example about settings without an effect. */
+  readonly warnings: readonly string[]
+  /** The files that were read, in this order. */
+  readonly files: readonly string[]
+  /** The contents of `files` and of each `env_file`, by path. */
+  readonly texts: Readonly<Record<string, string>>
+  /** The user's settings, and the place of each, such as `muster.yaml:12:3` or `-join`. */
+  readonly origin: {
+    readonly settings: object
+    readonly whereIs: (path: string) => string | undefined
+  }
+}
+
+/**
+ * Reads files, the environment and flags, and checks the settings. Flags beat the environment,
+ * which beats files.
+ * @throws ConfigError with all problems
+ */
+export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld): AgentConfig {
+  const { textOf = (path: string) => world.readText(path) } = input
+  const texts: Record<string, string> = {}
+  const problems: Problem[] = []
+  const files = filesOf(input, world, problems)
+  const workingDirectory = world.workingDirectory()
+  const { command = [] } = input
+  const env = withSecrets(input.env ?? {}, world, problems)
+  const isLikeSerf = input.serf === true || (files.length === 0 && command.length === 0)
+  const defaults = {
+    ...commandDefaults(command, env),
+    ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
+    ...(input.serf === true && { cluster: { rpc: formatAddress(SERF_RPC) } }),
+    // A Serf agent has no such port, and flags without a file are the way of a Serf agent.
+    ...(isLikeSerf && { api: { peer_port: false } }),
+  }
+  const given = [
+    withAbsolutePaths({ ...EMPTY_SOURCE, value: defaults }, workingDirectory),
+    ...files.map(path => {
+      const read = () => (texts[path] = textOf(path))
+      return fileSource(path, read, input, world, problems)
+    }),
+    withAbsolutePaths(environmentSource(env), workingDirectory),
+    commandSource(command, env),
+    withAbsolutePaths(flagSource(input.flags ?? {}), workingDirectory),
+  ].map(source => withIpAddresses(source, world))
+  const directories = servicesDirSource(mergeSources(given).value, world)
+  const sources = [directories, ...given]
+  // Check each source alone: a wrong value is an error even if a later source replaces it.
+  problems.push(...sources.flatMap(source => checkAgainst(FileSchema, source, true).problems))
+  const all = withoutServices(mergeSources(sources), directories.down)
+  problems.push(...servicesWithoutCommand(all))
+  assertNoProblems(problems)
+  const { value: settings, problems: conflicts } = checkAgainst(FileSchema, all)
+  assertNoProblems(conflicts)
+  const warnings = [...all.warnings]
+  const report: Reporter = {
+    problem(path, message) {
+      problems.push({ path, message: `${path}: ${message}`, ...all.place(path.split('.')) })
+    },
+    warn: sentence => warnings.push(sentence),
+  }
+  const readEnvFile: ConfigWorld['readEnvFile'] = (path, user) =>
+    (texts[path] = world.readEnvFile(path, user))
+  const checked = settings as NonNullable<typeof settings>
+  const config = completeSettings(checked, all.value, { ...world, readEnvFile }, report)
+  checkRootPaths(config, files, world, report)
+  assertNoProblems(problems)
+  const userSettings = withoutDefaults(settings, all.value) as object
+  const whereIs = (path: string) => all.place(path.split('.'))?.where
+  const mainService = command.length === 0 ? undefined : COMMAND_SERVICE
+  return freezeDeep({
+    ...config,
+    ...{ mainService, warnings, files, texts },
+    origin: { settings: userSettings, whereIs },
+  })
+}
+
+/** A service can have its command in one source, and its other settings in another one. */
+function servicesWithoutCommand({ value, place }: Source): Problem[] {
+  const { services } = value as { readonly services?: unknown }
+  return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) => {
+    const path = ['services', name]
+    if (!isRecord(service) || 'command' in service || 'image' in service) return []
+    const message = `${path.join('.')}: "command" is missing, or "image"`
+    return [{ path: path.join('.'), message, ...place(path) }]
+  })
+}
+
+function withoutServices(source: Source, names: readonly string[]): Source {
+  const { services } = source.value as { readonly services?: object }
+  if (names.length === 0 || !isRecord(services)) return source
+  const others = Object.entries(services).filter(([name]) => !names.includes(name))
+  return { ...source, value: { ...(source.value as object), services: Object.fromEntries(others) } }
+}
+
+/** Keeps only the settings that the user has written. */
+export function withoutDefaults(settings: unknown, written: unknown): unknown {
+  if (!isRecord(written) || !isRecord(settings)) return settings
+  const keys = Object.keys(written)
+  return Object.fromEntries(keys.map(key => [key, withoutDefaults(settings[key], written[key])]))
+}
+
+function withAbsolutePaths(source: Source, folder: string): Source {
+  return { ...source, value: resolvePaths(source.value, [FileSchema], folder) }
+}
+
+/** A host name with or without a port. The schema accepts `localhost` itself. */
+const HOST_NAME = /^(?!localhost\b)([A-Za-z][\w.-]*)(:\d+)?$/
+
+/** Replaces host names by IP addresses where Serf accepts them, too. */
+function withIpAddresses(source: Source, world: ConfigWorld): Source {
+  const { cluster } = source.value as { readonly cluster?: unknown }
+  if (!isRecord(cluster)) return source
+  const replaced = { ...cluster }
+  for (const key of ['bind', 'advertise', 'rpc']) {
+    const text = cluster[key]
+    const [, host, port = ''] = (typeof text === 'string' && HOST_NAME.exec(text)) || []
+    const ip = host === undefined ? undefined : world.ipOf(host)
+    if (ip !== undefined) replaced[key] = isIPv6(ip) && port !== '' ? `[${ip}]${port}` : `${ip}${port}`
+  }
+  return { ...source, value: { ...(source.value as object), cluster: replaced } }
+}
+
+function filesOf(input: ConfigInput, world: ConfigWorld, problems: Problem[]): string[] {
+  const { files = [], env = {} } = input
+  if (files.length > 0)
+    return files.flatMap(({ kind, path }) =>
+      kind === 'file' ? [path] : filesIn(path, world, problems),
+    )
+  const path = env['MUSTER_CONFIG_FILE']
+  if (path !== undefined && path !== '') return [path]
+  return world.exists(DEFAULT_FILE) ? [DEFAULT_FILE] : []
+}
+
+function filesIn(folder: string, world: ConfigWorld, problems: Problem[]): string[] {
+  try {
+    const names = world.listFiles(folder).filter(name => /\.(json|ya?ml)$/.test(name))
+    return names.sort().map(name => `${folder.replace(/\/$/, '')}/${name}`)
+  } catch (error) {
+    problems.push({ path: '', where: folder, message: `cannot be read: ${messageOf(error)}` })
+    return []
+  }
+}
+
+/** Paths in a `muster.yaml` are relative to the file's folder. */
+function fileSource(
+  path: string,
+  read: () => string,
+  { serf = false }: ConfigInput,
+  world: ConfigWorld,
+  problems: Problem[],
+): Source {
+  const workingDirectory = world.workingDirectory()
+  try {
+    const text = read()
+    const isSerfFile = path.endsWith('.json') || (serf && !/\.ya?ml$/.test(path))
+    if (isSerfFile) return withAbsolutePaths(serfSource(path, text), workingDirectory)
+    const folder = resolvePath(workingDirectory, path).replace(/\/[^/]*$/, '') || '/'
+    return withAbsolutePaths(yamlSource(path, text), folder)
+  } catch (error) {
+    problems.push({ path: '', where: path, message: `cannot be read: ${messageOf(error)}` })
+    return EMPTY_SOURCE
+  }
+}
+
+function flagSource(flags: Readonly<Record<string, readonly string[]>>): Source {
+  const settings = SETTINGS.filter(({ flag }) => flag !== '' && Object.hasOwn(flags, flag))
+  const textsOf = ({ flag }: Setting) => flags[flag] ?? []
+  const source = textSource(settings, textsOf, ({ flag }) => `-${flag}`)
+  const hasRole = settings.some(({ flag }) => flag === 'role')
+  return hasRole ? { ...source, warnings: ['-role is deprecated; write -tag role=…'] } : source
+}
+
+const KEY_VARIABLES = ['cluster.encrypt', 'cluster.balancer_key'].map(variableOf)
+
+/** Reads keys from the files in variables such as `MUSTER_CLUSTER_ENCRYPT_FILE`: secrets of Docker. */
+function withSecrets(env: Variables, world: ConfigWorld, problems: Problem[]): Variables {
+  const all = { ...env }
+  for (const variable of KEY_VARIABLES) {
+    const where = `${variable}_FILE`
+    const path = env[where]
+    try {
+      if (path) all[variable] = world.readText(path).trim()
+    } catch (error) {
+      problems.push({ path: '', where, message: `cannot read ${path}: ${messageOf(error)}` })
+    }
+  }
+  return all
+}
+
+function environmentSource(env: Variables): Source {
+  // There is no variable for the role, which is a tag, or for `mdns` as a whole.
+  const available = SETTINGS.filter(({ kind }) => kind !== 'role' && kind !== 'object')
+  const settings = available
+    .filter(({ path }) => (env[variableOf(path)] ?? '') !== '')
+    // MUSTER_CLUSTER_COMPRESS=false is not inverted. Only the flag -disable-compression is.
+    .map(
+      (setting): Setting => (setting.kind === 'inverted' ? { ...setting, kind: 'boolean' } : setting),
+    )
+  const variables = [
+    ...available.map(({ path }) => variableOf(path)),
+    ...['MUSTER_CONFIG_FILE', ...KEY_VARIABLES.map(name => `${name}_FILE`), ...COMMAND_VARIABLES],
+  ]
+  const unknown = Object.keys(env).filter(
+    name => name.startsWith('MUSTER_') && !variables.includes(name),
+  )
+  const warnings = unknown.flatMap(name => {
+    const similar = nearest(name, variables)
+    if (similar === undefined) return [] // probably the variable of another program
+    return [`${name} in the environment is not a setting; did you mean ${similar}?`]
+  })
+  const textsOf = (setting: Setting) => splitVariable(setting, env[variableOf(setting.path)] ?? '')
+  return { ...textSource(settings, textsOf, ({ path }) => variableOf(path)), warnings }
+}
+
+/** Splits lists at commas, but event handlers at line ends, because they can contain commas. */
+function splitVariable({ kind, path }: Setting, text: string): string[] {
+  if (kind !== 'list' && kind !== 'tags') return [text]
+  const parts = text.split(path === 'event_handlers' ? '\n' : ',')
+  return parts.map(part => part.trim()).filter(part => part !== '')
+}
+
+function textSource(
+  settings: readonly Setting[],
+  textsOf: (setting: Setting) => readonly string[],
+  nameOf: (setting: Setting) => string,
+): Source {
+  const value: Record<string, unknown> = {}
+  for (const setting of settings) setAt(value, setting.path, valueFromText(setting, textsOf(setting)))
+  const place: Source['place'] = keys => {
+    const wanted = keys.join('.')
+    const setting = settings.find(({ path }) => wanted === path || wanted.startsWith(`${path}.`))
+    return setting === undefined ? undefined : { where: nameOf(setting), details: [] }
+  }
+  return { ...EMPTY_SOURCE, value, place }
+}
+
+function freezeDeep<T>(value: T): T {
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return value
+  for (const part of Object.values(value)) freezeDeep(part)
+  return Object.freeze(value)
+}

@@ -1,0 +1,54 @@
+import * as z from 'zod'
+import { pathSchemas } from '../base/schema.ts'
+import { isRecord } from './settings.ts'
+
+/** Returns the schemas of the value at `path`: one for each type that is allowed there. */
+export function schemasAt(schema: z.ZodType, path: readonly PropertyKey[]): z.ZodType[] {
+  let schemas = unwrap(schema)
+  for (const key of path) schemas = schemas.flatMap(parent => childrenOf(parent, String(key)))
+  return schemas
+}
+
+const WRAPPERS = [z.ZodOptional, z.ZodNullable, z.ZodPrefault, z.ZodDefault]
+
+/** Removes wrappers such as `optional` and `default`. Splits a union into its types. */
+function unwrap(schema: unknown): z.ZodType[] {
+  if (schema instanceof z.ZodUnion) return schema.options.flatMap(unwrap)
+  if (schema instanceof z.ZodPipe) return unwrap(schema.in)
+  const isWrapper = WRAPPERS.some(wrapper => schema instanceof wrapper)
+  return isWrapper ? unwrap((schema as z.ZodOptional).unwrap()) : [schema as z.ZodType]
+}
+
+function childrenOf(schema: z.ZodType, key: string): z.ZodType[] {
+  if (schema instanceof z.ZodObject)
+    return Object.hasOwn(schema.shape, key) ? unwrap(schema.shape[key]) : []
+  if (schema instanceof z.ZodRecord) return unwrap(schema.valueType)
+  return schema instanceof z.ZodArray ? unwrap(schema.element) : []
+}
+
+/** Resolves the relative paths in a value against `folder`. */
+export function resolvePaths(value: unknown, schemas: readonly z.ZodType[], folder: string): unknown {
+  const resolveChild = (child: unknown, key: string) => {
+    const childSchemas = schemas.flatMap(schema => childrenOf(schema, key))
+    return resolvePaths(child, childSchemas, folder)
+  }
+  if (Array.isArray(value)) return value.map((child, index) => resolveChild(child, String(index)))
+  if (isRecord(value))
+    return Object.fromEntries(
+      Object.entries(value).map(([key, child]) => [key, resolveChild(child, key)]),
+    )
+  const kind = schemas.map(schema => pathSchemas.get(schema)?.isPath).find(found => found !== undefined)
+  if (typeof value !== 'string' || kind === undefined) return value
+  if (kind === 'with-dot' && !value.startsWith('.')) return value
+  // `balancer.template` takes a path, or the name of a built-in template.
+  const isBuiltIn = schemas.some(
+    schema => schema instanceof z.ZodEnum && schema.safeParse(value).success,
+  )
+  return isBuiltIn ? value : resolvePath(folder, value)
+}
+
+/** Resolves a path against `folder`. Does not change HAProxy's names, such as `@system-ca`. */
+export function resolvePath(folder: string, path: string): string {
+  if (path === '' || path.startsWith('/') || path.startsWith('@')) return path
+  return path === '.' ? folder : `${folder.replace(/\/$/, '')}/${path.replace(/^(?:\.\/)+/, '')}`
+}

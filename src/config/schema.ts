@@ -1,0 +1,186 @@
+import * as z from 'zod'
+import { acme } from '../acme/schema.ts'
+import {
+  address,
+  conflict,
+  duration,
+  flag,
+  line,
+  listOf,
+  mapOf,
+  path,
+  port,
+  section,
+  text,
+} from '../base/schema.ts'
+import { balancer } from '../haproxy/config/schema.ts'
+import { hostPortOf } from '../supervisor/index.ts'
+import { service } from '../supervisor/schema.ts'
+import { cluster } from './cluster.ts'
+
+/** The facilities that Serf knows, in the order of RFC 5424, section 6.2.1. */
+const FACILITIES = [
+  ...'KERN USER MAIL DAEMON AUTH SYSLOG LPR NEWS UUCP CRON AUTHPRIV FTP'.split(' '),
+  ...'LOCAL0 LOCAL1 LOCAL2 LOCAL3 LOCAL4 LOCAL5 LOCAL6 LOCAL7'.split(' '),
+]
+
+/**
+ * Returns the number in the RFC. `FACILITIES` lacks 12 to 15, so LOCAL0 is at index 12, not 16.
+ */
+export function facilityNumber(facility: string): number {
+  return facility.startsWith('LOCAL') ? 16 + Number(facility.slice(-1)) : FACILITIES.indexOf(facility)
+}
+
+const LEVEL_RULE = 'takes trace, debug, info, warn or error'
+
+/** True if `other` is the name of another instance of the service `name`, such as `web-2`. */
+function isReplica(other: string, name: string, replicas: number): boolean {
+  const number = Number(other.startsWith(`${name}-`) ? other.slice(name.length + 1) : 0)
+  return number >= 2 && number <= replicas
+}
+
+const services = mapOf(service).transform((all, context) => {
+  const problem = (path: string[], message: string) => context.issues.push(conflict(path, message))
+  const nameByPort = new Map<number, string>()
+  for (const [name, settings] of Object.entries(all)) {
+    const port = settings.image === undefined ? settings.port : hostPortOf(settings)
+    const replicas = Object.keys(all).filter(other => isReplica(other, name, settings.replicas))
+    for (const other of replicas) problem([other], `services.${name} has an instance with this name`)
+    if (name === 'haproxy') problem([name], 'this name is reserved for the HAProxy of "balancer"')
+    if (name === 'access') problem([name], 'this name is reserved for the access log of "balancer"')
+    if (port === undefined || port === 'auto') continue
+    const other = nameByPort.get(port)
+    if (other !== undefined) problem([name, 'port'], `port ${port} is taken by services.${other}`)
+    nameByPort.set(port, name)
+  }
+  return all
+})
+
+/** Checks `muster.yaml`. A JSON schema and `docs/configuration.md` are made from this schema. */
+export const FileSchema = z.strictObject({
+  node: section({
+    name: line
+      .min(1, 'must not be empty')
+      .max(128, 'takes at most 128 characters')
+      .optional()
+      .describe("Unique in the cluster. Default: the host's name."),
+    tags: z
+      .record(text.min(1), text, 'takes a map of text to text')
+      .default({})
+      .describe('Gossiped to all members. All tags together have at most 512 bytes.'),
+  }).describe('This host.'),
+  cluster: cluster.describe('Gossip with the other agents, as Serf does it.'),
+  services: services.prefault({}).describe('The services of this host, by name.'),
+  services_dir: path
+    .optional()
+    .describe(
+      'A directory with service directories of S6, such as `/etc/services.d`. Each becomes a service with its name. ' +
+        'Settings in `services.NAME` are added ([containers.md](containers.md)).',
+    ),
+  docker: section({
+    socket: path
+      .prefault('/var/run/docker.sock')
+      .describe('The socket of the Docker engine. Podman has `/run/podman/podman.sock`.'),
+    discover: flag
+      .default(false)
+      .describe(
+        'Send requests also to containers that others have started, as their labels say ([containers.md](containers.md)).',
+      ),
+  }).describe('The container engine, for services with an `image` and for `discover`.'),
+  balancer: balancer.optional().describe('Only on balancers: HAProxy, its frontends and its pools.'),
+  acme: acme.describe(
+    'The certificate authority for `tls.hosts` of a balancer ([https.md](https.md)).',
+  ),
+  api: section({
+    socket: path
+      .optional()
+      .describe(
+        'A unix socket with mode 0600, for the commands. A second one has `.rpc` after its name. The path has at most 96 bytes. Default `<run_dir>/agent.sock`.',
+      ),
+    listen: address(7374)
+      .optional()
+      .describe(
+        'Serve the API also on this TCP address. Each request needs a key from `muster dashboard`.',
+      ),
+    peer_port: z
+      .union([z.literal(false), port], 'takes a port, or false')
+      .optional()
+      .describe(
+        'The port where agents ask each other for logs and restarts, over TLS. Needs a ring key (`cluster.encrypt`). ' +
+          'All hosts need the same. Default: the port of gossip plus 1, but none without a configuration file. `false`: none.',
+      ),
+  }).describe('The HTTP API of this agent.'),
+  dashboard: section({
+    listen: z
+      .union([z.literal(false), address(0)], 'takes an address such as 127.0.0.1:737, or false')
+      .optional()
+      .describe(
+        "The page's address. Default: `127.0.0.1`, in a container all its addresses. The default port is 737 " +
+          'if the agent is root, else 7375. `false`: none.',
+      ),
+    host: line
+      .toLowerCase()
+      .regex(/^(?=.{1,253}$)[a-z0-9-]+(\.[a-z0-9-]+)*$/, 'takes a host name such as ops.example.org')
+      .optional()
+      .describe("Serve the page also under this host name, through the site's own HTTPS."),
+    name: line
+      .min(1, 'must not be empty')
+      .max(60, 'takes at most 60 characters')
+      .optional()
+      .describe('The name of the site on the page, such as `Shop, production`.'),
+    colour: text
+      .regex(/^#[0-9a-fA-F]{6}$/, 'takes a colour in quotes, such as "#7c3aed"')
+      .optional()
+      .describe('The colour of that name, such as `"#7c3aed"`. It tells sites apart.'),
+  }).describe(
+    'Only on balancers: the page that `muster dashboard` opens ([dashboard.md](dashboard.md)).',
+  ),
+  journal: section({
+    max_bytes: z
+      .int('takes a number of bytes')
+      .min(1024 * 1024, 'takes at least 1048576')
+      .max(1024 ** 4, 'takes at most 1 TiB')
+      .default(64 * 1024 * 1024)
+      .describe('Maximum size on disk. The oldest records are deleted first.'),
+  }).describe('The records for `muster history`, in `<state_dir>/journal`.'),
+  log: section({
+    level: z
+      .string(LEVEL_RULE)
+      .toLowerCase()
+      .pipe(z.enum(['trace', 'debug', 'info', 'warn', 'err', 'error'], LEVEL_RULE))
+      .transform(level => (level === 'err' ? 'error' : level))
+      .prefault('info')
+      .describe('The least severe level that is logged: `trace`, `debug`, `info`, `warn` or `error`.'),
+    format: z
+      .enum(['text', 'json'], 'takes text or json')
+      .default('text')
+      .describe('The format of the log.'),
+    syslog: flag.default(false).describe('Log to syslog as well, through the command `logger`.'),
+    syslog_facility: z
+      .string('takes a facility such as LOCAL0')
+      .toUpperCase()
+      .pipe(z.enum(FACILITIES, 'takes a facility such as DAEMON or LOCAL0 to LOCAL7'))
+      .prefault('LOCAL0')
+      .describe('The syslog facility.'),
+  }).describe('The log, on standard error.'),
+  event_handlers: listOf('takes a script', line.min(1))
+    .prefault([])
+    .describe("Serf's event handlers, `[FILTER=]SCRIPT`."),
+  on_harm: line
+    .min(1, 'must not be empty')
+    .optional()
+    .describe(
+      'Only on balancers: a shell command that runs when `harm` has changed for 10 s, such as a mail ([dashboard.md](dashboard.md)).',
+    ),
+  stop_timeout: duration
+    .optional()
+    .describe(
+      'Maximum time for the whole stop of the agent: open requests get up to half of it, then services get a third to end. ' +
+        'Set it below the time after which the service manager kills, in a container below its `stop_grace_period`. Default: no maximum.',
+    ),
+  state_dir: path.prefault('/var/lib/muster').describe('Files that must survive a restart.'),
+  run_dir: path.prefault('/run/muster').describe('Sockets and locks.'),
+})
+
+/** All settings with their defaults. Durations are in milliseconds. */
+export type Settings = z.output<typeof FileSchema>

@@ -1,0 +1,69 @@
+import { messageOf } from '../base/index.ts'
+import { checkAgainst } from './check.ts'
+import type { ConfigWorld } from './drivers/world.ts'
+import { FileSchema } from './schema.ts'
+import { isRecord } from './settings.ts'
+import { FILES, servicesIn } from './service-directory.ts'
+import type { Source } from './source.ts'
+import { EMPTY_SOURCE } from './text-file.ts'
+
+interface ServicesDir extends Source {
+  /** Services that do not run, even if other sources have settings for them. */
+  readonly down: readonly string[]
+}
+
+/** More directories give a warning, because the path may be wrong. 100 took 9 s to start on a busy machine. */
+const SERVICES_EXPECTED = 200
+
+const NONE: ServicesDir = { ...EMPTY_SOURCE, down: [] }
+
+/**
+ * Makes a service from each S6 service directory in `services_dir`. A directory with a mistake
+ * gives a warning, and the other services run.
+ * @param settings the settings of all other sources
+ */
+export function servicesDirSource(settings: unknown, world: ConfigWorld): ServicesDir {
+  const given = settings as Readonly<Record<string, unknown>>
+  const { services_dir: directory, run_dir } = given
+  const runDir = FileSchema.shape.run_dir.safeParse(run_dir).data
+  if (typeof directory !== 'string' || directory === '' || runDir === undefined) return NONE
+  const warnings: string[] = []
+  const services: Record<string, object> = {}
+  const down: string[] = []
+  try {
+    for (const folder of world.readFolders(directory, FILES)) {
+      if (folder.name.startsWith('.')) continue
+      const path = `${directory}/${folder.name}`
+      const warn = (sentence: string) => warnings.push(`${path}: ${sentence}`)
+      for (const { name, isDown, settings } of servicesIn(folder, path, runDir, warn)) {
+        const source = { ...EMPTY_SOURCE, value: { services: { [name]: settings } } }
+        const [problem] = checkAgainst(FileSchema, source).problems
+        if (hasCommand(given['services'], name))
+          warn(`is not used, because services.${name} has another command`)
+        else if (problem !== undefined) warn(`is not used: ${problem.message}`)
+        else if (Object.hasOwn(services, name))
+          warn(`is not used, because service ${name} already exists`)
+        else {
+          services[name] = settings
+          if (isDown) down.push(name)
+        }
+      }
+    }
+  } catch (error) {
+    const message = `services_dir cannot be read: ${messageOf(error)}`
+    return { ...NONE, problems: [{ path: 'services_dir', where: directory, message }] }
+  }
+  const count = Object.keys(services).length
+  if (count > SERVICES_EXPECTED)
+    warnings.push(`${directory}: has ${count} services; to start so many takes minutes`)
+  const place: Source['place'] = ([section, name]) => {
+    const isOwn = section === 'services' && Object.hasOwn(services, String(name))
+    return isOwn ? { where: `${directory}/${String(name)}`, details: [] } : undefined
+  }
+  return { ...EMPTY_SOURCE, value: { services }, place, warnings, down }
+}
+
+function hasCommand(services: unknown, name: string): boolean {
+  const service = isRecord(services) && Object.hasOwn(services, name) ? services[name] : undefined
+  return isRecord(service) && service['command'] !== undefined
+}

@@ -1,0 +1,150 @@
+import { hintFor } from '../base/index.ts'
+import { HIDDEN_PROBLEM, type Problem, PROBLEMS_SHOWN } from './problems.ts'
+import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
+import { parseText } from './text-file.ts'
+
+export type Path = readonly PropertyKey[]
+
+/** The place where a value or a key was written, such as `muster.yaml:6:5`, and an excerpt. */
+export type Place = Required<Pick<Problem, 'where' | 'details'>>
+
+/** Unchecked settings from a file, flags or the environment, structured like `muster.yaml`. */
+export interface Source {
+  readonly value: unknown
+  /** Finds the value at `path` or, with `wrongKey`, this key in the map at `path`. */
+  place(this: void, path: Path, wrongKey?: string): Place | undefined
+  readonly problems: readonly Problem[]
+  readonly warnings: readonly string[]
+}
+
+/** Reads a `muster.yaml`. Never throws: errors are in `problems`. */
+export function yamlSource(name: string, text: string): Source {
+  const file = parseText(name, text)
+  const problems = [...file.problems]
+  if (text.trim() === '')
+    // as a full disk can leave it
+    problems.push({ path: '', where: name, message: 'is empty. Without settings, write {}' })
+  return { ...file, problems, value: file.value ?? {} } // a file with comments only has the value null
+}
+
+/** Reads a configuration file of Serf. As in Serf, keys can be in upper or lower case. */
+export function serfSource(name: string, text: string): Source {
+  const file = parseText(name, textOfFirstValue(text))
+  const problems = [...file.problems]
+  const warnings: string[] = []
+  const settings: Record<string, unknown> = {}
+  const keyByPath = new Map<string, string>()
+  if (problems.length === 0 && !isRecord(file.value))
+    problems.push({ path: '', where: name, message: 'is not a JSON object' })
+  for (const [key, value] of Object.entries(isRecord(file.value) ? file.value : {})) {
+    const lowerKey = key.toLowerCase()
+    const setting = SETTINGS.find(({ serfKey }) => serfKey === lowerKey && serfKey !== '')
+    if (setting !== undefined) {
+      const [expected, isValid] = JSON_TYPES[setting.kind]
+      if (!isValid(value))
+        problems.push({ path: key, message: `${key} takes ${expected}`, ...file.place([key]) })
+      else if (!isUnset(value)) {
+        keyByPath.set(setting.path, key)
+        setAt(settings, setting.path, convertValue(setting, value))
+      }
+    } else if (Object.hasOwn(SERF_KEYS_WITHOUT_EFFECT, lowerKey)) {
+      const reason = SERF_KEYS_WITHOUT_EFFECT[lowerKey]
+      if (reason !== undefined && !isUnset(value))
+        warnings.push(`${name}: "${key}" has no effect: ${reason}`)
+    } else if (problems.length < PROBLEMS_SHOWN) problems.push(unknownSerfKey(key, file))
+    else problems.push(HIDDEN_PROBLEM)
+  }
+  const place: Source['place'] = path => {
+    // The path of a setting from Serf's file has one or two keys, such as `cluster.bind`.
+    const key = keyByPath.get(String(path[0])) ?? keyByPath.get(path.slice(0, 2).join('.'))
+    return key === undefined ? undefined : file.place([key])
+  }
+  return { value: settings, place, problems, warnings }
+}
+
+/** Settings whose lists are joined from all sources, as in Serf. Other lists are replaced. */
+const JOINED_LISTS: readonly string[] = ['cluster.join', 'cluster.retry_join', 'event_handlers']
+
+/** A later source wins. Maps are merged by key. */
+export function mergeSources(sources: readonly Source[]): Source {
+  return {
+    value: sources.reduce<unknown>((merged, { value }) => mergeValues(merged, value, ''), {}),
+    place: (path, wrongKey) => {
+      // Find the last source that has this path. If no source has it, try the parent's path.
+      let searched = wrongKey === undefined ? path : [...path, wrongKey]
+      for (; searched.length > 0; searched = searched.slice(0, -1))
+        for (const source of sources.toReversed()) {
+          const place = source.place(searched)
+          if (place !== undefined) return place
+        }
+      return undefined
+    },
+    problems: sources.flatMap(source => source.problems),
+    warnings: sources.flatMap(source => source.warnings),
+  }
+}
+
+function mergeValues(before: unknown, after: unknown, path: string): unknown {
+  if (JOINED_LISTS.includes(path) && before !== undefined) return [before, after].flat()
+  if (!isRecord(before)) return after
+  if (!isRecord(after)) return after ?? before // an empty section is null and changes nothing
+  const merged: Record<string, unknown> = { ...before }
+  for (const [key, value] of Object.entries(after))
+    merged[key] = mergeValues(merged[key], value, path === '' ? key : `${path}.${key}`)
+  return merged
+}
+
+/** True if Serf ignores this value. */
+function isUnset(value: unknown): boolean {
+  return value === '' || value === false || (typeof value === 'number' && value <= 0)
+}
+
+/** Serf ignores text after the first JSON value. */
+function textOfFirstValue(text: string): string {
+  let depth = 0
+  let quoted = false
+  for (let i = 0; i < text.length; i++) {
+    const char = text[i]
+    if (quoted && char === '\\') i++
+    else if (char === '"') quoted = !quoted
+    else if (!quoted && (char === '{' || char === '[')) depth++
+    else if (!quoted && (char === '}' || char === ']') && --depth === 0) return text.slice(0, i + 1)
+  }
+  return text
+}
+
+const isText = (value: unknown) => typeof value === 'string'
+const isBoolean = (value: unknown) => typeof value === 'boolean'
+
+/** The JSON type of each kind of setting: its name for errors, and a check. */
+const JSON_TYPES: Readonly<Record<Setting['kind'], readonly [string, (value: unknown) => boolean]>> = {
+  text: ['text', isText],
+  role: ['text', isText],
+  number: ['a number', value => typeof value === 'number'],
+  boolean: ['true or false', isBoolean],
+  inverted: ['true or false', isBoolean],
+  list: ['a list of text', value => Array.isArray(value) && value.every(isText)],
+  object: ['an object', isRecord],
+  tags: ['a map of text to text', value => isRecord(value) && Object.values(value).every(isText)],
+}
+
+/** Converts a value of Serf's file to the structure of `muster.yaml`. */
+function convertValue({ kind }: Setting, value: unknown): unknown {
+  if (kind === 'role') return { role: value }
+  if (kind !== 'object' || !isRecord(value)) return value
+  const entries = Object.entries(value).filter(([, option]) => !isUnset(option))
+  return Object.fromEntries(entries.map(([key, option]) => [key.toLowerCase(), option]))
+}
+
+function unknownSerfKey(key: string, file: Source): Problem {
+  const usedKeys = SETTINGS.map(({ serfKey }) => serfKey).filter(serfKey => serfKey !== '')
+  const known = [...new Set([...usedKeys, ...Object.keys(SERF_KEYS_WITHOUT_EFFECT)])].sort()
+  const place = file.place([], key)
+  const details = [...(place?.details ?? []), `  allowed: ${known.join(', ')}`]
+  return {
+    path: key,
+    message: `unknown key "${key}"${hintFor(key.toLowerCase(), known)}`,
+    ...place,
+    details,
+  }
+}

@@ -1,0 +1,164 @@
+import {
+  type Document,
+  isMap,
+  isNode,
+  isScalar,
+  Lexer,
+  LineCounter,
+  type Node,
+  type ParsedNode,
+  Parser,
+  parseDocument,
+  visit,
+  type YAMLError,
+} from 'yaml'
+import { mayShowSecret, messageOf } from '../base/index.ts'
+import { HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.ts'
+import type { Path, Place, Source } from './source.ts'
+
+/** Configuration files that people write are smaller. */
+const FILE_CHARS_MAX = 1 << 20
+/** Settings have at most six levels. Thousands of levels would overflow the stack. */
+const DEPTH_MAX = 64
+const ALIASES_MAX = 100
+
+/** Reads YAML or JSON. Never throws: errors are in `problems`. */
+export function parseText(name: string, text: string): Source {
+  if (text.length > FILE_CHARS_MAX)
+    return invalidSource(name, `is larger than ${FILE_CHARS_MAX} characters`)
+  try {
+    if (isTooDeep(text)) return invalidSource(name, `is nested deeper than ${DEPTH_MAX} levels`)
+    return parseDocumentText(name, text)
+  } catch (error) {
+    return invalidSource(name, messageOf(error))
+  }
+}
+
+function parseDocumentText(name: string, text: string): Source {
+  const lines = new LineCounter()
+  const document = parseDocument(text, { lineCounter: lines, uniqueKeys: true, prettyErrors: false })
+  const placeOf: PlaceOf = (start, end) => excerpt(name, text, lines, start, end)
+  const errors = [...document.errors, ...unsupportedNodes(document)]
+  if (errors.length > 0) {
+    const problems = errors.map(({ message, pos }, index) =>
+      index < PROBLEMS_SHOWN ? { path: '', message, ...placeOf(pos[0], pos[1]) } : HIDDEN_PROBLEM,
+    )
+    return { ...EMPTY_SOURCE, problems }
+  }
+  keepVariablesAsWritten(document)
+  const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX }) // also limits nested aliases
+  return { ...EMPTY_SOURCE, value, place: (path, key) => findPlace(document, placeOf, path, key) }
+}
+
+/** YAML would read a variable `007123` as 7123, `1.10` as 1.1, and round a long number. */
+function keepVariablesAsWritten(document: Document.Parsed): void {
+  visit(document, {
+    Pair: (_, { key, value: variables }) => {
+      const isEnvironment = isScalar(key) && (key.value === 'env' || key.value === 'environment')
+      if (!isEnvironment || !isMap(variables)) return
+      for (const { value } of variables.items)
+        if (
+          isScalar(value) &&
+          ['number', 'boolean'].includes(typeof value.value) &&
+          String(value.value) !== value.source
+        )
+          value.value = value.source
+    },
+  })
+}
+
+/** Measures the depth without recursion. `parseDocument` could overflow the stack. */
+function isTooDeep(text: string): boolean {
+  const parser = new Parser()
+  for (const lexeme of new Lexer().lex(text)) {
+    for (const _ of parser.next(lexeme)); // `next` parses only while its results are read
+    if (parser.stack.length > DEPTH_MAX) return true
+  }
+  return false
+}
+
+/** Finds aliases and keys that could use up the memory. No setting needs them. */
+function unsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'message' | 'pos'>[] {
+  const errors: Pick<YAMLError, 'message' | 'pos'>[] = []
+  let aliases = 0
+  const addError = (node: unknown, message: string) => {
+    const range = isNode(node) ? node.range : undefined
+    errors.push({ message, pos: [range?.[0] ?? 0, range?.[1] ?? 0] })
+  }
+  visit(document, {
+    Pair: (_, { key }) => {
+      const value = isScalar(key) ? key.value : key
+      if (typeof value === 'object' && value !== null) addError(key, 'a key must be text')
+    },
+    Alias: (_, alias, ancestors) => {
+      if (++aliases > ALIASES_MAX) {
+        addError(alias, `there are more than ${ALIASES_MAX} aliases`)
+        return visit.BREAK
+      }
+      const target = alias.resolve(document)
+      const isCycle = target !== undefined && ancestors.includes(target)
+      if (isCycle) addError(alias, `"*${alias.source}" contains itself`)
+      return undefined
+    },
+  })
+  return errors
+}
+
+export const EMPTY_SOURCE: Source = { value: {}, place: () => undefined, problems: [], warnings: [] }
+
+function invalidSource(name: string, message: string): Source {
+  return { ...EMPTY_SOURCE, problems: [{ path: '', where: name, message }] }
+}
+
+type PlaceOf = (start: number, end: number) => Place
+
+function findPlace(document: Document.Parsed, placeOf: PlaceOf, path: Path, wrongKey?: string) {
+  let value: ParsedNode | Node | null = document.contents
+  let underlined = value
+  for (const step of wrongKey === undefined ? path : [...path, wrongKey]) {
+    if (!isMap(value)) {
+      // If the path leads through a list, underline the whole value at `path`, not a key.
+      value = document.getIn([...path], true) as Node | null
+      if (isNode(value)) underlined = value
+      break
+    }
+    const pair = value.items.find(({ key }) => String(isScalar(key) ? key.value : key) === String(step))
+    if (pair === undefined) return undefined
+    underlined = pair.key as Node
+    value = isNode(pair.value) ? pair.value : null
+  }
+  // For a wrong text or number, underline it. For a wrong map or list, underline only its key.
+  if (wrongKey === undefined && isScalar(value)) underlined = value
+  return underlined?.range == null ? undefined : placeOf(underlined.range[0], underlined.range[1])
+}
+
+/** Errors in longer lines are reported without an excerpt. */
+const EXCERPT_CHARS_MAX = 160
+
+function excerpt(name: string, text: string, lines: LineCounter, start: number, end: number): Place {
+  const { line, col } = lines.linePos(Math.min(start, text.length))
+  const lineText = text.slice(lines.lineStarts[line - 1], lines.lineStarts[line]).replace(/\r?\n$/, '')
+  const where = `${name}:${line}:${col}`
+  if (lineText.length > EXCERPT_CHARS_MAX || isSecretLine(text, lines, line))
+    return { where, details: [] }
+  const width = Math.max(1, Math.min(end - start, lineText.length - col + 1))
+  const number = String(line).padStart(6)
+  const indent = lineText.slice(0, col - 1).replace(/[^\t]/g, ' ')
+  return {
+    where,
+    details: [`${number} | ${lineText}`, `${' '.repeat(6)} | ${indent}${'^'.repeat(width)}`],
+  }
+}
+
+/** True if the line, or a key above it that contains it, may belong to a secret: `env:`. */
+function isSecretLine(text: string, lines: LineCounter, line: number): boolean {
+  let indentMin = Number.POSITIVE_INFINITY
+  for (let number = line; number > 0 && indentMin > 0; number--) {
+    const lineText = text.slice(lines.lineStarts[number - 1], lines.lineStarts[number])
+    const indent = lineText.search(/[^\s-]/)
+    if (indent === -1 || indent >= indentMin) continue // not a key that contains the line
+    if (mayShowSecret(lineText)) return true
+    indentMin = indent
+  }
+  return false
+}

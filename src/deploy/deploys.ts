@@ -1,0 +1,125 @@
+import {
+  type DeployCommands,
+  type DeployProgress,
+  NotFoundError,
+  RefusedError,
+  type SiteJob,
+} from '../api/index.ts'
+import { type Clock, formatCount, Listeners, type Log, type Timer } from '../base/index.ts'
+import type { Journal } from '../journal/index.ts'
+
+interface DeploysDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly journal: Pick<Journal, 'append'>
+}
+
+interface Deploy {
+  progress: DeployProgress
+  /** Defined while the deploy runs. */
+  expiry?: Timer | undefined
+}
+
+/** The command reports each second. After this time without a report, it counts as killed. */
+const SILENCE_MS = 8_000
+/** Deploys that are over count, too: a late report must not begin them again, or lose their stop. */
+const DEPLOYS_MAX = 32
+
+/** The deploys that commands on any host report to this balancer. */
+export class Deploys implements DeployCommands, Disposable {
+  readonly #deps: DeploysDeps
+  readonly #changes: Listeners
+  /** By id. The oldest is first. */
+  readonly #deploys = new Map<string, Deploy>()
+
+  constructor(deps: DeploysDeps) {
+    this.#deps = deps
+    this.#changes = new Listeners('deploys', deps.log)
+  }
+
+  jobs(): SiteJob[] {
+    return this.#running().map(({ progress }) => jobOf(progress))
+  }
+
+  /** Reports that `jobs` has changed. @returns a function that ends the reports */
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  report(next: DeployProgress): Pick<DeployProgress, 'stoppedBy'> {
+    const deploy = this.#deploys.get(next.id) ?? this.#add(next)
+    if (deploy.progress.end !== undefined) return {}
+    const before = JSON.stringify(this.jobs())
+    if (deploy.expiry === undefined) this.#recordDeploy(next, 'begun')
+    deploy.progress = { ...next, stoppedBy: deploy.progress.stoppedBy }
+    if (next.stoppedBy !== undefined) this.#markStopped(deploy, next.stoppedBy)
+    deploy.expiry?.cancel()
+    if (next.end !== undefined) this.#end(deploy, next.end)
+    else deploy.expiry = this.#deps.clock.after(SILENCE_MS, () => this.#expire(deploy))
+    if (JSON.stringify(this.jobs()) !== before) this.#changes.notify()
+    return { stoppedBy: deploy.progress.stoppedBy }
+  }
+
+  stop(service: string, user = 'operator'): void {
+    const running = this.#running().filter(({ progress }) => progress.service === service)
+    if (running.length === 0) throw new NotFoundError(`no deploy of ${service} runs`)
+    for (const deploy of running) this.#markStopped(deploy, user)
+    this.#changes.notify()
+  }
+
+  [Symbol.dispose](): void {
+    for (const { expiry } of this.#deploys.values()) expiry?.cancel()
+  }
+
+  #running(): Deploy[] {
+    return [...this.#deploys.values()].filter(({ expiry }) => expiry !== undefined)
+  }
+
+  #add(progress: DeployProgress): Deploy {
+    if (this.#deploys.size >= DEPLOYS_MAX) {
+      const over = [...this.#deploys.values()].find(({ expiry }) => expiry === undefined)
+      if (over === undefined) throw new RefusedError(`${DEPLOYS_MAX} deploys run already`)
+      this.#deploys.delete(over.progress.id)
+    }
+    const deploy = { progress: { ...progress, stoppedBy: undefined, end: undefined } }
+    this.#deploys.set(progress.id, deploy)
+    return deploy
+  }
+
+  #markStopped(deploy: Deploy, actor: string): void {
+    if (deploy.progress.stoppedBy !== undefined) return
+    deploy.progress = { ...deploy.progress, stoppedBy: actor }
+    const command = `restart ${deploy.progress.service} --stop`
+    this.#deps.journal.append({ kind: 'command', actor, command, outcome: 'done' })
+  }
+
+  #expire(deploy: Deploy): void {
+    this.#end(deploy, 'the command no longer reports')
+    this.#changes.notify()
+  }
+
+  #end(deploy: Deploy, how: string): void {
+    deploy.expiry = undefined
+    const { progress } = deploy
+    this.#recordDeploy(progress, how === 'done' ? how : `${how}; ${countText(progress)}`)
+  }
+
+  #recordDeploy({ user: actor, service }: DeployProgress, outcome: string): void {
+    const command = `restart ${service} --everywhere`
+    this.#deps.journal.append({ kind: 'command', actor, command, outcome })
+  }
+}
+
+function jobOf(progress: DeployProgress): SiteJob {
+  const { service, done, total, now, stoppedBy } = progress
+  const note = `${countText(progress)}${now === '' ? '' : `, now ${now}`}`
+  const job = { title: `Deploying ${service}`, note, progress: done / total }
+  if (stoppedBy !== undefined) return { ...job, note: `${note}; stopped by ${stoppedBy}` }
+  const path = `/v1/deploy?${new URLSearchParams({ service }).toString()}`
+  const command = `muster restart ${service} --stop`
+  return { ...job, stop: { label: 'Stop after this host', command, method: 'DELETE', path } }
+}
+
+function countText({ done, total }: DeployProgress): string {
+  return `${done} of ${formatCount(total, 'host')} done`
+}

@@ -1,0 +1,81 @@
+import {
+  NotFoundError,
+  RefusedError,
+  type ReleaseCommands,
+  type ReleaseReport,
+  type ReleaseRequest,
+} from '../api/index.ts'
+import type { Random } from '../base/index.ts'
+import type { Journal } from '../journal/index.ts'
+import type { ReleaseEnd, ReleaseRun, ServiceSpec, Supervisor } from '../supervisor/index.ts'
+import { toSentence } from '../messages/to-sentence.ts'
+import { withCurrentEnvFiles } from '../agent/services/env-files.ts'
+
+interface ReleasesDeps {
+  readonly node: string
+  readonly random: Random
+  readonly supervisor: Supervisor
+  readonly journal: Pick<Journal, 'append'>
+  /** Reads the configuration files. @throws ConfigError */
+  readonly servicesInFiles: () => readonly ServiceSpec[]
+}
+
+interface Release {
+  readonly id: string
+  readonly run: ReleaseRun
+  end?: ReleaseEnd
+}
+
+/** Runs the command `release` of this host's services when an operator asks, and never by itself. */
+export class Releases implements ReleaseCommands {
+  readonly #deps: ReleasesDeps
+  /** The last run of each service. */
+  readonly #last = new Map<string, Release>()
+
+  constructor(deps: ReleasesDeps) {
+    this.#deps = deps
+  }
+
+  begin({ service, user: actor = 'operator' }: ReleaseRequest, from: 'in-force' | 'files') {
+    const { node, random, supervisor, journal, servicesInFiles } = this.#deps
+    const specs = from === 'files' ? servicesInFiles() : supervisor.wanted('configuration')
+    const spec = specs.find(({ name, replicaOf }) => name === service && replicaOf === undefined)
+    if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
+    if (spec.release === undefined)
+      throw new RefusedError(`nothing was restarted: services.${service}.release is not set on ${node}`)
+    const run = supervisor.runRelease(withCurrentEnvFiles(spec))
+    if (run === undefined)
+      throw new RefusedError(
+        `nothing was restarted: the release of ${service} still runs on ${node}. To see its output: muster logs ${service}`,
+      )
+    const release: Release = { id: random.float().toString(36).slice(2), run }
+    this.#last.set(service, release)
+    const record = { kind: 'command', actor, command: `release ${service}` } as const
+    journal.append({ ...record, outcome: 'begun' })
+    void run.ended.then(end => {
+      release.end = end
+      journal.append({
+        ...record,
+        outcome: end.code === 'release-done' ? 'done' : `failed: ${toSentence(end)}`,
+      })
+    })
+    return { id: release.id }
+  }
+
+  report(id: string, after: number): ReleaseReport {
+    const { run, end } = this.#find(id)
+    if (end === undefined) return { state: 'running', ...run.outputAfter(after) }
+    const state = end.code === 'release-done' ? 'done' : 'failed'
+    return { state, sentence: toSentence(end), ...run.outputAfter(after) }
+  }
+
+  stop(id: string): void {
+    this.#find(id).run.stop()
+  }
+
+  #find(id: string): Release {
+    const release = [...this.#last.values()].find(one => one.id === id)
+    if (release !== undefined) return release
+    throw new NotFoundError(`the agent of ${this.#deps.node} has restarted, so the result is not known`)
+  }
+}

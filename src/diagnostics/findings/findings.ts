@@ -1,0 +1,154 @@
+/**
+ * Turns facts into findings: problems, states that an operator wanted, and good states. `why`,
+ * `doctor` and the warnings of `status` show them. The most important one comes first.
+ */
+import { isCertificateMessage, isGuestRefusal, type Warning } from '../../messages/codes.ts'
+import type { Code } from '../../messages/table.ts'
+import { type Case, type Finding, makeCases, poolsOf } from './cases.ts'
+import type { Facts, PoolFacts } from './facts.ts'
+import {
+  isHaproxyDown,
+  isServing,
+  NODE_MINOR_RULES,
+  NODE_RULES,
+  POOL_RULES,
+  type Rule,
+  RULES,
+  unreadyPool,
+} from './rules.ts'
+
+/** Events that are notable even if nothing is wrong. `below-minimum` is a refused drain. */
+const EVENTS: ReadonlySet<Code> = new Set<Code>(['drift', 'restarted', 'below-minimum'])
+/** Pool findings in a node's report. Not `pool-degraded`, which repeats a server's finding. */
+const NODE_POOL_FINDINGS: ReadonlySet<Code> = new Set<Code>(['pool-empty', 'pool-below-minimum'])
+
+/** @returns the most important finding first. Empty if nothing matches the search term */
+export function findingsOf(facts: Facts): Finding[] {
+  const { searchTerm, isAboutService } = facts
+  // Among equally severe findings, those about servers in traffic come last.
+  const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
+  const poolFindings = facts.pools.map(pool => poolFinding(facts, pool, cases))
+  if (searchTerm === undefined || isAboutNode(facts)) return nodeFindings(facts, poolFindings, cases)
+  // If a service of this host and a pool have the same name, the user means the service.
+  const matching = isAboutService ? [] : poolFindings.filter(({ about }) => about.name === searchTerm)
+  return withoutDuplicates([...matching, ...worstFirst(cases.map(caseFindings))])
+}
+
+/** Finds servers that their pools lack, because the service is not ready. */
+export function missingServers(cases: readonly Case[]): Case[] {
+  return cases
+    .filter(one => one.server === undefined)
+    .filter(one => one.service !== undefined || unreadyPool(one) !== undefined)
+    .filter(one => caseFindings(one)[0]?.severity === 'wrong')
+}
+
+/** A good state is reported only if it is the first finding. */
+export function caseFindings(about: Case): Finding[] {
+  return applyRules(RULES, about).filter(({ severity }, index) => index === 0 || severity !== 'ok')
+}
+
+function applyRules(rules: readonly Rule[], about: Case): Finding[] {
+  const findings: Finding[] = []
+  for (const [codeOrFunction, severity, condition] of rules) {
+    if (!condition(about)) continue
+    const code = typeof codeOrFunction === 'function' ? codeOrFunction(about) : codeOrFunction
+    if (code !== undefined) findings.push({ code, severity, about })
+  }
+  return findings
+}
+
+/** `haproxy` means this node. The node's name means its services if it has any, else the node. */
+function isAboutNode({ searchTerm, node, balancer, services, servers }: Facts): boolean {
+  if (searchTerm === 'haproxy' && balancer !== undefined) return true
+  return searchTerm === node && services.every(({ name }) => name === 'haproxy') && servers.length === 0
+}
+
+function nodeFindings(
+  facts: Facts,
+  poolFindings: readonly Finding[],
+  cases: readonly Case[],
+): Finding[] {
+  const guard = facts.balancer?.guards.find(one => one.guard === 'mass disappearance')
+  const nodeCase: Case = { facts, name: facts.node, guard }
+  // The sentence of `haproxy-down` already contains the problem.
+  const problem = isHaproxyDown(nodeCase) ? undefined : facts.balancer?.problem
+  const warningCases = [...(problem === undefined ? [] : [problem]), ...facts.cluster.warnings].map(
+    (warning): Case => ({ facts, name: nameIn(warning) ?? facts.node, warning }),
+  )
+  const applyEach = (rules: readonly Rule[]) =>
+    rules.map(rule => {
+      const findingsAboutNode = applyRules([rule], nodeCase)
+      if (findingsAboutNode.length > 0) return findingsAboutNode
+      return warningCases.flatMap(warningCase => applyRules([rule], warningCase))
+    })
+  const groups = [
+    ...applyEach(NODE_RULES),
+    ...poolFindings.filter(({ code }) => NODE_POOL_FINDINGS.has(code)).map(finding => [finding]),
+    ...cases.map(one => causesOf(caseFindings(one).filter(isNotableForNode))),
+    ...applyEach(NODE_MINOR_RULES),
+  ]
+  const findings = withoutDuplicates(worstFirst(groups))
+  if (findings.some(isNotable)) return findings
+  return [{ code: 'well', severity: 'ok', about: nodeCase }, ...findings] // the others are only advice
+}
+
+/** Keeps the first finding of each severity. The others are mostly symptoms of it. */
+function causesOf(findings: readonly Finding[]): Finding[] {
+  return findings.filter(
+    (one, index) => findings.findIndex(({ severity }) => severity === one.severity) === index,
+  )
+}
+
+/** False for advice, and for good states without a recent event. */
+function isNotable({ code, severity }: Finding): boolean {
+  return severity !== 'ok' || EVENTS.has(code)
+}
+
+/** A member that left on purpose is no news. Where containers are scaled, there are many of them. */
+function isNotableForNode(finding: Finding): boolean {
+  return isNotable(finding) && finding.code !== 'left'
+}
+
+function nameIn(warning: Warning): string | undefined {
+  if (warning.code === 'key-mismatch') return warning.member ?? warning.ip
+  if (warning.code === 'stranger-packets') return warning.ip
+  if (isCertificateMessage(warning)) return warning.name
+  if (isGuestRefusal(warning)) return 'site' in warning ? warning.site : warning.server
+  if (warning.code === 'requests-fail' || warning.code === 'requests-queue' || 'requests' in warning)
+    return warning.pool
+  if (warning.code === 'other-balancer') return warning.balancer
+  if (warning.code === 'name-claimed') return warning.name
+  if (warning.code === 'container-labels') return warning.container
+  return warning.code === 'change-waits' ? warning.outdated.join(', ') : undefined
+}
+
+function poolFinding(facts: Facts, pool: PoolFacts, cases: readonly Case[]): Finding {
+  const inPool = cases.filter(one => poolsOf(one).includes(pool.name))
+  const firstFindings = inPool.map(one => caseFindings(one).slice(0, 1))
+  const worstFinding = worstFirst(firstFindings).find(({ severity }) => severity !== 'ok')
+  const servers = pool.servers + missingServers(inPool).length
+  const about = {
+    ...{ facts, name: pool.name, worstFinding, hasMembers: inPool.length > 0 },
+    pool: { ...pool, servers },
+  }
+  return applyRules(POOL_RULES, about)[0] as Finding // the last rule always applies
+}
+
+/** Sorts groups of findings by the severity of their first finding, the worst group first. */
+function worstFirst(groups: readonly (readonly Finding[])[]): Finding[] {
+  const ranks = ['wrong', 'wished', 'ok', 'not notable']
+  const rankOf = ([first]: readonly Finding[]) =>
+    ranks.indexOf(first !== undefined && isNotable(first) ? first.severity : 'not notable')
+  return groups.toSorted((a, b) => rankOf(a) - rankOf(b)).flat()
+}
+
+/** Keeps one of equal findings. Two agents, or two rules, can find the same. */
+function withoutDuplicates(findings: readonly Finding[]): Finding[] {
+  const unique = new Map<string, Finding>()
+  for (const finding of findings) {
+    const { name, server, pool } = finding.about
+    const key = JSON.stringify([finding.code, name, server?.pool, (server ?? pool)?.balancer])
+    if (!unique.has(key)) unique.set(key, finding)
+  }
+  return [...unique.values()]
+}

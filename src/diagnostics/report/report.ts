@@ -1,0 +1,231 @@
+/** Makes the parts of the site's report from the facts and findings of `muster doctor`. */
+import type { SiteBalancer, SiteJob, SitePool, SiteRoute, SiteServer } from '../../api/index.ts'
+import { formatAddress, formatCount, groupBy, parseHostPort } from '../../base/index.ts'
+import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
+import { type Case, type Finding, makeCases, poolsOf } from '../findings/cases.ts'
+import type { DrainFacts, Facts } from '../findings/facts.ts'
+import { caseFindings } from '../findings/findings.ts'
+import { sentenceOf } from '../findings/sentence.ts'
+import type { CertificateMessage } from '../../messages/codes.ts'
+import type { Code } from '../../messages/table.ts'
+import { joinNames } from '../../messages/to-sentence.ts'
+import type { HarmMessage } from './other-balancers.ts'
+import { byName, isStarting, noteOf, type Trouble } from './troubles.ts'
+
+const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
+
+/** The words in the balancer's box, for troubles of the balancer itself. */
+const OWN_PROBLEMS: Readonly<Partial<Record<Code, string>>> = {
+  partition: 'does not hear agents',
+  alone: 'is alone',
+  disk: 'cannot write',
+  'disk-full': 'cannot write',
+  journal: 'cannot write',
+  certificate: 'certificate trouble',
+  template: 'invalid configuration',
+  'config-refused': 'invalid configuration',
+  'config-invalid': 'invalid configuration',
+}
+
+/** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
+export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): SitePool[] {
+  const cases = makeCases(facts).filter(one => one.server !== undefined || isMissing(one))
+  const pairs = cases.flatMap(one => [...new Set(poolsOf(one))].map(pool => ({ pool, one })))
+  const byPool = groupBy(pairs, ({ pool }) => pool)
+  return pools.map(({ name: pool, staticServers }) => {
+    const ofMembers = (byPool.get(pool) ?? []).map(({ one }) => serverFor(pool, one, canAskOthers))
+    const ofTemplate = staticServers.map(
+      ({ name, state, ...address }): SiteServer => ({
+        id: `${pool}/${name}`,
+        name,
+        address: formatAddress(address),
+        state: state === 'ready' ? 'ready' : 'out',
+        needsLook: state === 'down',
+        note: state === 'ready' ? '' : `is ${state}`,
+        unreachable: 'The template lists this server. It has no agent.',
+      }),
+    )
+    // While a service changes its port, HAProxy can still have the old server with the same id.
+    const unique = new Map(
+      [...ofTemplate, ...ofMembers.toReversed()].map(server => [server.id, server]),
+    )
+    return { name: pool, servers: [...unique.values()].sort((a, b) => byName(a.name, b.name)) }
+  })
+}
+
+/** True for a server that HAProxy should have: its service is not ready, and its member has not left. */
+function isMissing({ member, service }: Case): boolean {
+  return member?.status !== 'left' && service?.state !== 'ready'
+}
+
+function idOf(pool: string, { name, server, service, member }: Case): string {
+  const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
+  const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
+  return `${pool}/${member?.name ?? name}${port === undefined ? '' : `:${port}`}`
+}
+
+function serverFor(pool: string, about: Case, canAskOthers: boolean): SiteServer {
+  const { name, server, member } = about
+  // HAProxy's trouble is shown at the balancer, not at each server.
+  const findings = caseFindings(about).filter(({ code }) => code !== 'haproxy-down')
+  const wrong = findings.find(({ severity }) => severity === 'wrong')
+  const notable = wrong ?? findings.find(({ severity }) => severity === 'wished')
+  const state = stateOf(about)
+  const sessions = server?.traffic?.sessions ?? 0
+  const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
+  const calmNote = state === 'ready' ? '' : `${state}${left}`
+  return {
+    id: idOf(pool, about),
+    name,
+    member: member?.name,
+    address: server?.address,
+    state,
+    needsLook: wrong !== undefined,
+    note: wrong === undefined ? calmNote : noteOf(wrong),
+    sentence: notable && (notable.code === 'partition' ? unheardText(about) : sentenceOf(notable)),
+    errorLine: wrong && about.service?.errorLine,
+    isSlow: findings.some(({ code }) => code === 'slow') || undefined,
+    isCutOff: wrong?.code === 'partition' || undefined,
+    unreachable: whyUnreachable(about, canAskOthers),
+  }
+}
+
+function unheardText({ name, facts, server }: Case): string {
+  const serves = server?.state === 'ready' ? ` ${name} still takes requests.` : ''
+  return `${facts.node} does not hear the agent of ${name}.${serves}`
+}
+
+function stateOf({ server, drain }: Case): SiteServer['state'] {
+  if (server?.state === 'ready') return 'ready'
+  if (drain !== undefined) return 'drained'
+  return server?.state === 'drain' && server.why !== 'held-out' ? 'draining' : 'out'
+}
+
+function whyUnreachable({ member, facts }: Case, canAskOthers: boolean): string | undefined {
+  if (member?.status !== 'alive') return 'Its agent does not answer.'
+  if (member.endpoints.some(({ state }) => state === 'plain'))
+    return 'It is a plain Serf member, without Muster.'
+  return canAskOthers || member.name === facts.node ? undefined : NO_RING_KEY
+}
+
+/** Returns the `id` of the server that a finding is about. */
+export function serverOf({ about }: Finding): string | undefined {
+  const subject = about.worstFinding?.about ?? about
+  const [pool] = poolsOf(subject)
+  return pool === undefined ? undefined : idOf(pool, subject)
+}
+
+/** Names the servers that take the requests of a server that is out. */
+export function whoCarries(pools: readonly SitePool[], id: string | undefined): string {
+  const servers = pools.find(pool =>
+    pool.servers.some(one => one.id === id && one.state !== 'ready'),
+  )?.servers
+  const names = (servers ?? []).filter(({ state }) => state === 'ready').map(({ name }) => name)
+  if (names.length === 0) return ''
+  const subject = names.length > 3 ? `${names.length} other servers` : joinNames(names)
+  return `${subject} ${names.length === 1 ? 'carries' : 'carry'} the traffic.`
+}
+
+/** Sums up a site without trouble. */
+export function calmSummary(pools: readonly SitePool[]): string {
+  const servers = pools.flatMap(pool => pool.servers)
+  const ready = servers.filter(({ state }) => state === 'ready').length
+  const drained = [
+    ...new Set(servers.filter(({ state }) => state === 'drained').map(({ name }) => name)),
+  ]
+  const onPurpose =
+    drained.length === 0
+      ? ''
+      : ` ${joinNames(drained)} ${drained.length === 1 ? 'is' : 'are'} drained on purpose.`
+  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${onPurpose}`
+}
+
+export function balancersFor(
+  { node, members }: Facts,
+  all: readonly HarmMessage[],
+  troubles: readonly Trouble[],
+): SiteBalancer[] {
+  const [ownProblem] = troubles.flatMap(({ finding }) => OWN_PROBLEMS[finding.code] ?? [])
+  const others = members.filter(
+    one => one.tags['role'] === 'balancer' && one.name !== node && one.status !== 'left',
+  )
+  return [{ name: node, status: 'alive' }, ...others.toSorted((a, b) => byName(a.name, b.name))].map(
+    ({ name, status }) => {
+      if (status === 'failed') return { name, problem: 'is not heard' }
+      const isDown = all.some(({ balancer, effect }) => balancer === name && effect === 'down')
+      if (isDown) return { name, problem: 'HAProxy is down', isDown }
+      return { name, problem: name === node ? ownProblem : undefined }
+    },
+  )
+}
+
+export function addressesFor({ frontends }: BalancerSettings): string[] {
+  const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
+  return binds.map(bind => bind.split(' ')[0] as string) // parameters can follow the address
+}
+
+export function routesFor(
+  { frontends }: BalancerSettings,
+  certificates: readonly CertificateMessage[],
+): SiteRoute[] {
+  const routes = Object.values(frontends).flatMap(({ routes, pool, tls }) => {
+    const endOf = (host: string | undefined) => {
+      const wildcard = host?.replace(/^[^.]+/, '*')
+      const files = tls?.certificates ?? []
+      const { until } =
+        certificates.find(({ name }) => name === host || name === wildcard) ??
+        // The names in the user's own files are not known here, so only a single file is sure to fit.
+        certificates.find(({ name }) => files.length === 1 && name === files[0]) ??
+        {}
+      return until === undefined ? undefined : Date.parse(until)
+    }
+    const isRouted = (name: string) =>
+      routes.some(({ host, path }) => path === null && host.includes(name))
+    const listed = routes.flatMap(({ host: hosts, path, pool }) =>
+      (hosts.length === 0 ? [undefined] : hosts).map(host => ({ host, path: path ?? undefined, pool })),
+    )
+    // The frontend's own pool gets the names without a route. `undefined` stands for all other names.
+    const otherHosts = [...(tls?.hosts ?? []).filter(name => !isRouted(name)), undefined]
+    const others = pool == null ? [] : otherHosts.map(host => ({ host, pool }))
+    return [...listed, ...others].map(route => ({ ...route, certificateEndMs: endOf(route.host) }))
+  })
+  // HTTP and HTTPS share one row. It shows the certificate that ends first.
+  const rows = groupBy(routes, ({ host, path, pool }: SiteRoute) => JSON.stringify([host, path, pool]))
+  const endMsOf = (route: SiteRoute) => route.certificateEndMs ?? Number.POSITIVE_INFINITY
+  return [...rows.values()].map(same => same.reduce((a, b) => (endMsOf(b) < endMsOf(a) ? b : a)))
+}
+
+/** Lists the drains of operators, and the services that stop or start on purpose. */
+export function jobsFor({ drains, servers }: Facts, findings: readonly Finding[]): SiteJob[] {
+  const stops = servers
+    .filter(({ why }) => why === 'draining')
+    .map(({ name, traffic }) => ({
+      title: `Stopping ${name}`,
+      note: `${formatCount(traffic?.sessions ?? 0, 'request')} left`,
+    }))
+  const starts = findings
+    .filter(isStarting)
+    .flatMap(({ about }) => about.service ?? [])
+    .map(({ name, node }) => ({
+      title: `Starting ${name} on ${node}`,
+      note: 'it gets requests when it is ready',
+    }))
+  return [...drains.map(drainJob), ...stops, ...starts]
+}
+
+function drainJob({ server, pool, by, reason, sessions, heldBack }: DrainFacts): SiteJob {
+  const isDone = sessions === 0 && heldBack === undefined
+  const progress =
+    heldBack === undefined ? `${formatCount(sessions, 'request')} left` : 'still in traffic'
+  const query = new URLSearchParams({ server, ...(pool === undefined ? {} : { pool }) })
+  return {
+    title: isDone ? `${server} is drained` : `Draining ${server}`,
+    note: `${isDone ? '' : `${progress}; `}by ${by}${reason === undefined ? '' : `: “${reason}”`}`,
+    stop: {
+      label: 'Take it back',
+      command: `muster drain --undo ${server}${pool === undefined ? '' : ` --pool ${pool}`}`,
+      method: 'DELETE',
+      path: `/v1/drain?${query.toString()}`,
+    },
+  }
+}

@@ -1,0 +1,54 @@
+import { groupBy } from '../../base/index.ts'
+import type { AccessRecord } from '../../haproxy/index.ts'
+import { isAbandoned } from '../traffic/early-ends.ts'
+import { RECENT_MS } from '../findings/rules.ts'
+import type { RequestCause } from '../../messages/codes.ts'
+
+const KEPT_MAX = 200
+/** Visitors choose the paths. So a sentence has only their beginning, and nothing that a shell would run. */
+const PATH_LENGTH_MAX = 80
+
+/** Remembers why requests have ended early in the last ten minutes, so that a sentence can name them. */
+export class RequestCauses {
+  /** The newest is last. */
+  #requests: readonly (AccessRecord & Pick<RequestCause, 'code'>)[] = []
+
+  add(earlyEnds: readonly AccessRecord[], atMs: number): void {
+    const added = earlyEnds.flatMap(request => {
+      const code = codeOf(request)
+      return code === undefined ? [] : [{ ...request, code }]
+    })
+    const recent = [...this.#requests, ...added].filter(request => atMs - request.atMs < RECENT_MS)
+    this.#requests = recent.slice(-KEPT_MAX)
+  }
+
+  /** Returns one cause for each kind and pool, the most frequent first. */
+  since(sinceMs: number): RequestCause[] {
+    const recent = this.#requests.filter(({ atMs }) => atMs >= sinceMs)
+    return byFrequency(recent, ({ code, pool }) => `${code} ${pool}`).flatMap(group => {
+      const [first] = group
+      if (first === undefined) return []
+      const requests = byFrequency(group, nameOf).flatMap(same => same.slice(0, 1).map(nameOf))
+      const tookMs = Math.min(...group.map(({ durationMs }) => durationMs))
+      return [{ code: first.code, pool: first.pool, requests: requests.slice(0, 3), tookMs }]
+    })
+  }
+}
+
+function codeOf(request: AccessRecord): RequestCause['code'] | undefined {
+  if (request.isSuspect) return 'request-crashes'
+  if (request.server === undefined) return undefined
+  if (request.ending === 'PH' && request.status === 502) return 'answer-refused'
+  if (request.isStalledUpload) return 'upload-timed-out'
+  if (request.ending === 'sH') return 'request-timed-out'
+  if (request.ending === 'sD' && request.status !== 101) return 'answer-timed-out'
+  return isAbandoned(request) ? 'request-abandoned' : undefined
+}
+
+function nameOf({ method, path }: AccessRecord): string {
+  return `${method} ${path}`.slice(0, PATH_LENGTH_MAX).replace(/[^\w /.%~@:,=+-]/g, '_')
+}
+
+function byFrequency<T>(items: readonly T[], keyOf: (item: T) => string): T[][] {
+  return [...groupBy(items, keyOf).values()].sort((a, b) => b.length - a.length)
+}

@@ -1,0 +1,375 @@
+import type {
+  SiteBackend,
+  SiteEvent,
+  SiteJob,
+  SiteMoment,
+  SiteReport,
+  TrafficHistory,
+  TrafficSample,
+  Verdict,
+} from '../../api/index.ts'
+import {
+  JobQueue,
+  Listeners,
+  messageOf,
+  MusterError,
+  type Scope,
+  sleep,
+  sumOf,
+} from '../../base/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import type { Supervisor } from '../../supervisor/index.ts'
+import type { Balancing } from '../../agent/balancer/balancing.ts'
+import type { Reading } from '../traffic/traffic-meter.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import type { Finding } from '../findings/cases.ts'
+import type { Facts } from '../findings/facts.ts'
+import { findingsOf } from '../findings/findings.ts'
+import type { Warning } from '../../messages/codes.ts'
+import { collectFacts } from '../why/collect.ts'
+import type { Sources } from '../why/sources.ts'
+import { causeOf, nextStepOf } from './advice.ts'
+import { CHANGE_KINDS, Changes } from './changes.ts'
+import { type BalancerHarm, HarmTracker, NO_HARM, rankOf } from './harm.ts'
+import { OnHarm } from './on-harm.ts'
+import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
+import { Past } from './past.ts'
+import * as report from './report.ts'
+import { headlineTroubles, isStarting, type Trouble, troublesOf, withoutEffects } from './troubles.ts'
+import { verdictOf } from './verdict.ts'
+
+export interface SiteDeps {
+  readonly sources: Sources
+  readonly balancing: Balancing
+  readonly supervisor: Supervisor
+  readonly journal: Journal
+  /** The configuration in force. */
+  readonly config: () => AgentConfig
+  /** False without a ring key. */
+  readonly canAskOthers: boolean
+  readonly deploys: () => readonly SiteJob[]
+}
+
+/** Changes often come together. This pause makes one pass of them. Large sites pause up to 5 times as long. */
+const PASS_PAUSE_MS = 50
+/** Up to this many servers are read each second. Larger sites are read less often. */
+const SERVERS_PER_SECOND = 40
+/** The time between two passes while there is no harm, no job and no change. */
+const QUIET_PASS_SECONDS = 10
+/** An agent with a trouble is asked again after this time. `watched`: a page is open. */
+const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
+/** `muster top` does not keep a stream open. After its request, the site counts as watched for this long. */
+const WATCHED_MS = 3_000
+/** After this time, even a trouble without a known cause goes into the journal. */
+const NOTABLE_MS = 10_000
+/** The rate of another balancer counts for this long. */
+const RATE_VALID_MS = 5_000
+const PROBLEMS_MAX = 20
+
+/** Keeps the report of the whole site up to date: observe the facts, judge the harm, tell everybody. */
+export class Site implements SiteBackend {
+  readonly past: Past
+  readonly #deps: SiteDeps
+  readonly #tracker = new HarmTracker()
+  readonly #changes = new Changes()
+  readonly #others: OtherBalancers
+  readonly #onHarm: OnHarm
+  readonly #listeners: Listeners<SiteEvent>
+  #own: BalancerHarm = NO_HARM
+  #moment: SiteMoment | undefined
+  #momentJson = ''
+  #sample: TrafficSample | undefined
+  #watchers = 0
+  #askedAtMs = Number.NEGATIVE_INFINITY
+  /** Members with a server that fails its checks. */
+  #downMembers = new Set<string>()
+  /** Passes never overlap, so that an older one cannot overwrite a newer one. */
+  readonly #passQueue = new JobQueue()
+  #passLoop: Promise<void> | undefined
+  #isPassRequested = false
+  /** Defined as soon as the agent begins to stop. */
+  #bye: SiteEvent | undefined
+
+  constructor(deps: SiteDeps) {
+    const { clock, log, serf } = deps.sources
+    const { journal, config } = deps
+    this.#deps = deps
+    this.past = new Past(journal)
+    this.#others = new OtherBalancers({ serf, clock }, () => this.wake())
+    this.#onHarm = new OnHarm({
+      clock,
+      log,
+      journal,
+      node: serf.local().name,
+      command: () => config().on_harm,
+    })
+    this.#listeners = new Listeners('site', log)
+  }
+
+  async start(scope: Scope): Promise<void> {
+    const { sources, balancing, supervisor, journal } = this.#deps
+    const wake = () => this.wake()
+    for (const record of (await journal.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
+      this.#changes.add(record)
+    if (this.#deps.config().on_harm !== undefined) await this.#onHarm.load()
+    // Each change of a member, a service or a server has a record.
+    scope.defer(journal.listeners.add(wake))
+    scope.defer(journal.listeners.add(record => this.#changes.add(record)))
+    scope.defer(sources.serf.onChange(wake))
+    scope.defer(
+      supervisor.onChange(({ owner, state }) => {
+        if (owner === 'balancer' && state === 'backoff') this.#tracker.haproxyEnded()
+      }),
+    )
+    scope.defer(this.#others.answer(() => this.#ownMessage()))
+    await balancing.traffic.read().catch(ignoreHaproxyError) // later readings count from here
+    await this.#pass()
+    scope.run(signal => this.#everySecond(signal))
+    scope.defer(async () => {
+      this.end('stop')
+      await this.#passLoop
+    })
+  }
+
+  /** Stops judging, and says `bye` to all who watch. Only the first call counts. */
+  end(why: 'handover' | 'stop'): void {
+    if (this.#bye !== undefined) return
+    this.#bye = { event: 'bye', data: { why } }
+    this.#onHarm.stop()
+    this.#listeners.notify(this.#bye)
+  }
+
+  async moment(atMs?: number): Promise<SiteMoment> {
+    this.#askedAtMs = this.#deps.sources.clock.nowMs()
+    const now = this.#now()
+    return atMs === undefined || atMs >= now.atMs ? now : await this.past.momentAt(atMs, now.site)
+  }
+
+  /** Looks again, so that the answer is as new as the findings of `muster status`. */
+  async verdict(): Promise<Verdict> {
+    await this.#passQueue.run(() => this.#pass())
+    return this.#now().site.verdict
+  }
+
+  traffic(): TrafficHistory {
+    return this.#deps.balancing.traffic.history()
+  }
+
+  watch(listener: (event: SiteEvent) => void): () => void {
+    listener({ event: 'site', data: this.#now() })
+    if (this.#bye !== undefined) listener(this.#bye)
+    const stop = this.#listeners.add(listener)
+    let isWatching = true
+    this.#watchers++
+    return () => {
+      if (isWatching) this.#watchers--
+      isWatching = false
+      stop()
+    }
+  }
+
+  /** Returns what the traffic and the other balancers show. These warnings become findings. */
+  warnings(): Warning[] {
+    const worse = this.#others.messages().filter(other => rankOf(other) > rankOf(this.#own))
+    const ofOthers = worse.map(
+      ({ balancer, trouble }) => ({ code: 'other-balancer', balancer, trouble }) as const,
+    )
+    return [...this.#tracker.traffic.warnings(), ...ofOthers]
+  }
+
+  wake(): void {
+    this.#isPassRequested = true
+    this.#passLoop ??= this.#runPasses()
+  }
+
+  async #runPasses(): Promise<void> {
+    const { clock } = this.#deps.sources
+    do {
+      await sleep(clock, PASS_PAUSE_MS * this.#secondsForAllServers())
+      this.#isPassRequested = false
+      if (this.#bye !== undefined) break
+      await this.#passQueue.run(() => this.#pass()).catch(failure => this.#logFailure(failure))
+      this.#askOthers()
+    } while (this.#isPassRequested)
+    this.#passLoop = undefined
+  }
+
+  async #everySecond(signal: AbortSignal): Promise<void> {
+    for (let second = 1; ; second++) {
+      await sleep(this.#deps.sources.clock, 1_000, signal).catch(() => undefined)
+      if (signal.aborted || this.#bye !== undefined) return
+      await this.#tick(second).catch(failure => this.#logFailure(failure))
+    }
+  }
+
+  async #tick(second: number): Promise<void> {
+    const { balancing } = this.#deps
+    const reading = await balancing.traffic.read().catch(ignoreHaproxyError)
+    const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
+    const mayChangeHeadline = this.#tracker.addSecond(this.#wallMs(), reading, otherRate)
+    const areServersDue = second % this.#secondsForAllServers() === 0
+    const isQuiet = this.#own.harm === 'none' && this.#now().site.jobs.length === 0
+    const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : areServersDue
+    if (mayChangeHeadline || isPassDue) this.wake()
+    if (areServersDue && reading !== undefined)
+      await balancing.traffic.readServers().catch(ignoreHaproxyError)
+    this.#sendTraffic(reading, areServersDue)
+    this.#askOthers()
+    void this.#others.tell(
+      this.#ownMessage(),
+      this.#isWatched() || this.#tracker.traffic.isGettingSilent,
+    )
+    if (this.#bye === undefined) this.#onHarm.update(this.#now().site.verdict)
+  }
+
+  #logFailure(failure: unknown): void {
+    this.#deps.sources.log.error(
+      { reason: messageOf(failure) },
+      'cannot judge the harm; requests are not affected',
+    )
+  }
+
+  #sendTraffic(reading: Reading | undefined, areServersDue: boolean): void {
+    const { balancing } = this.#deps
+    const atMs = this.#wallMs()
+    const others = this.#others.messages(RATE_VALID_MS)
+    const site = reading?.site ?? { requests: 0, failed: 0, waiting: 0 }
+    const pools = Object.fromEntries(
+      Object.entries(reading?.pools ?? {}).map(([pool, { requests, failed, waiting, answerMs }]) => [
+        pool,
+        { requests, failed, waiting, answerMs },
+      ]),
+    )
+    const servers = this.#now().site.pools.flatMap(({ name, servers }) =>
+      servers.flatMap(({ id, address = '', isSlow }) => {
+        const figures = reading && balancing.traffic.figuresOf(name, address, isSlow)
+        return figures === undefined ? [] : [[id, figures] as const]
+      }),
+    )
+    const balancers = Object.fromEntries(others.map(({ balancer, rate }) => [balancer, rate]))
+    this.#sample = { atMs, site, pools, balancers, servers: Object.fromEntries(servers) }
+    this.past.addTraffic(this.#sample)
+    this.#listeners.notify({
+      event: 'traffic',
+      data: areServersDue ? this.#sample : { ...this.#sample, servers: undefined },
+    })
+  }
+
+  /** Asks the agents of servers for the cause of a trouble. Does not wait for their answers. */
+  #askOthers(): void {
+    const ageMsMax = this.#isWatched() ? ANSWER_AGE_MS.watched : ANSWER_AGE_MS.unwatched
+    void this.#deps.sources.others
+      .askChanged(this.#downMembers, ageMsMax)
+      .then(hasAsked => hasAsked && this.wake())
+  }
+
+  async #pass(): Promise<void> {
+    const { sources, balancing } = this.#deps
+    const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
+    const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
+    const findings = findingsOf(facts)
+    const troubles = troublesOf(findings)
+    // Count failures now. Otherwise the headline could say "not affected" until the next reading.
+    const mayHaveFailures = troubles.length > 0 && !this.#tracker.isDown
+    const newFailures = mayHaveFailures
+      ? await balancing.traffic.countNewFailures().catch(ignoreHaproxyError)
+      : 0
+    if (this.#bye !== undefined) return
+    const atMs = this.#wallMs()
+    this.#own = this.#tracker.judge({
+      atMs,
+      node: facts.node,
+      troubles,
+      newFailures: newFailures ?? 0,
+      emptyPools: facts.pools.filter(({ ready }) => ready === 0).map(({ name }) => name),
+      waitingPools: [...balancing.balancer.countWaiting()]
+        .filter(([, { now }]) => now > 0)
+        .map(([pool]) => pool),
+      hasUnheardBalancer: facts.members.some(
+        one => one.status === 'failed' && one.tags['role'] === 'balancer',
+      ),
+    })
+    const down = findings.filter(({ about }) => about.server?.state === 'down')
+    this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))
+    const site = this.#reportOf(facts, findings, troubles)
+    // Each normal start has vague troubles. They are recorded only if they last, or affect users.
+    const isLasting = atMs - (this.#own.sinceMs ?? 0) >= NOTABLE_MS
+    if (site.verdict.harm !== 'reserve' || troubles.some(one => !one.isVague))
+      this.past.record(site.verdict, atMs)
+    else if (isLasting || this.#own.wasFelt) this.past.recordSeldom(site.verdict, atMs)
+    const json = JSON.stringify(site)
+    if (json === this.#momentJson) return
+    this.#momentJson = json
+    this.#moment = { atMs, site }
+    this.past.add(this.#moment)
+    this.#listeners.notify({ event: 'site', data: { ...this.#moment, traffic: this.#sample } })
+  }
+
+  #reportOf(facts: Facts, findings: readonly Finding[], troubles: readonly Trouble[]): SiteReport {
+    const { sources, balancing, config, canAskOthers, deploys } = this.#deps
+    const { node, cluster, nowMs } = facts
+    const pools = report.poolsFor(facts, balancing.status(), canAskOthers)
+    const all = [this.#ownMessage(), ...this.#others.messages()]
+    const verdict = verdictOf(all)
+    const { isDown } = this.#tracker
+    // The headline can also be that of another balancer.
+    const isOwn = verdict.trouble === `${this.#own.trouble}.`
+    const named = isOwn ? headlineTroubles(troubles, isDown) : []
+    const finding: Finding | undefined =
+      isOwn && isDown
+        ? { code: 'haproxy-down', severity: 'wrong', about: { facts, name: node } }
+        : (named[0]?.finding ?? findings.find(({ code }) => code === 'other-balancer'))
+    const server = finding && report.serverOf(finding)
+    const carried = finding?.code === 'pool-empty' ? '' : report.whoCarries(pools, server)
+    const summary = verdict.harm === 'none' ? report.calmSummary(pools) : carried
+    const problems = withoutEffects(troubles, isDown).filter(one => !named.includes(one))
+    return {
+      name: config().dashboard.name,
+      colour: config().dashboard.colour,
+      node,
+      hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
+      verdict: { ...verdict, detail: `${verdict.detail} ${summary}`.trim(), server },
+      next: finding === undefined || isStarting(finding) ? undefined : nextStepOf(finding),
+      problems: problems.slice(0, PROBLEMS_MAX).map(({ words, finding }) => ({
+        sentence: `${words}. ${causeOf(finding)}`,
+        server: report.serverOf(finding),
+      })),
+      addresses: report.addressesFor(balancing.settings()),
+      balancers: report.balancersFor(facts, all, troubles),
+      pools,
+      routes: report.routesFor(balancing.settings(), sources.certificates()),
+      jobs: [...deploys(), ...report.jobsFor(facts, findings)],
+      changes: this.#changes.list(Math.ceil(nowMs) + 1),
+    }
+  }
+
+  #now(): SiteMoment {
+    const { site } = this.#moment as SiteMoment // `start` has made one
+    return { atMs: this.#wallMs(), site, traffic: this.#sample }
+  }
+
+  #wallMs(): number {
+    return Math.round(this.#deps.sources.clock.wallMs())
+  }
+
+  #ownMessage(): HarmMessage {
+    const balancer = this.#deps.sources.serf.local().name
+    return { ...this.#own, balancer, rate: Math.ceil(this.#sample?.site.requests ?? 0) }
+  }
+
+  #isWatched(): boolean {
+    return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
+  }
+
+  /** Returns the time between two readings of the servers' counters: 1 to 5 s. */
+  #secondsForAllServers(): number {
+    const servers = this.#moment?.site.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
+    return Math.min(5, Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND)))
+  }
+}
+
+/** HAProxy does not answer while it starts again. */
+function ignoreHaproxyError(failure: unknown): undefined {
+  if (!(failure instanceof MusterError)) throw failure
+  return undefined
+}

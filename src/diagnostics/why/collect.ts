@@ -1,0 +1,262 @@
+/** Collects the facts for a question from this node and from other agents. */
+import type { DrainReport, HistoryRecord } from '../../api/index.ts'
+import { type Clock, deferred, formatAddress } from '../../base/index.ts'
+import type { ServerStatus } from '../../haproxy/index.ts'
+import type { JournalQuery } from '../../journal/index.ts'
+import { appliesTo, memberOf, operatorOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
+import type { SerfMember } from '../../serf/index.ts'
+import { balancersIn, otherBalancers } from '../../cluster/tags/balancers.ts'
+import { isHostLocal, readEndpoints } from '../../cluster/tags/endpoints.ts'
+import type {
+  AgentFacts,
+  BalancerFacts,
+  DrainFacts,
+  Facts,
+  MemberFacts,
+  ClusterFacts,
+} from '../findings/facts.ts'
+import { toBalancerProblem } from '../../messages/codes.ts'
+import { localFacts } from './local-facts.ts'
+import { ASK_ALL_MAX, canBeAsked } from './other-agents.ts'
+import { askAgents, EVERYTHING } from './query.ts'
+import type { Sources } from './sources.ts'
+import { matchesMember, nameInJournal } from './subject.ts'
+
+const PROBE_MS = 1_500
+/** Time limit for reading drains, journal or files. The API's client waits 10 s in total. */
+const READ_TIMEOUT_MS = 4_000
+const RECORDS_MAX = 60
+/** Members that fail within this time of each other probably have one cause. */
+const TOGETHER_MS = 30_000
+/** Members that failed longer ago do not count as failed together. */
+const TOGETHER_AGE_MS_MAX = 3_600_000
+/** The kinds of records about this node as a whole. */
+const NODE_RECORDS = ['receipt', 'command', 'guard', 'service'] as const
+
+/**
+ * @param searchTerm a name or an address; undefined: this node, and all servers that it knows
+ * @param isQuick probes no server, does not read the journal, and reads the files only after an
+ * error. Asks no other agent, but uses their last answers
+ */
+export async function collectFacts(
+  sources: Sources,
+  searchTerm?: string,
+  { isQuick = false } = {},
+): Promise<Facts> {
+  const { serf, balancer, journal, clock } = sources
+  const node = serf.local().name
+  const service = findLocalService(sources, searchTerm)
+  // Other agents do not know the service by its name, but as `node:port`.
+  const sharedName = service?.endpoint === undefined ? searchTerm : `${node}:${service.endpoint.port}`
+  const local = await localFacts(sources, isQuick ? 0 : PROBE_MS, sharedName)
+  const services = local.services.filter(({ name }) => service === undefined || name === service.name)
+  const own = { ...local, services }
+  const members = findMembers(sources, service === undefined ? searchTerm : node, own)
+  const recordQuery =
+    searchTerm === undefined
+      ? { kinds: NODE_RECORDS }
+      : { subject: nameInJournal(searchTerm, own.servers) }
+  const [others, drains, records, balancerFacts] = await Promise.all([
+    isQuick
+      ? [{ answers: sources.others.lastAnswers(), silent: [] }]
+      : askOthers(sources, members, own, sharedName),
+    isQuick ? localDrains(sources, own) : readDrains(sources),
+    isQuick ? [] : readRecords(sources, recordQuery),
+    readBalancerFacts(sources, isQuick),
+  ])
+  const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
+  const all = [own, ...others.flatMap(({ answers }) => [...answers.values()])]
+  return {
+    searchTerm,
+    node,
+    isAboutService: service !== undefined,
+    members: members.map(member => memberFacts(sources, member, records, poolServers)),
+    servers: all.flatMap(one => one.servers),
+    services: all.flatMap(one => one.services),
+    pools: all.flatMap(one => one.pools),
+    drains,
+    nowMs: clock.wallMs(),
+    records,
+    balancer: balancerFacts,
+    cluster: clusterFacts(sources, isQuick),
+    journalProblem: journal.problem,
+    silent: others.flatMap(({ silent }) => silent),
+  }
+}
+
+/** Finds a service of this host. On a balancer, a pool or member with this name has priority. */
+function findLocalService({ services, serf, balancer }: Sources, searchTerm: string | undefined) {
+  const others = balancer === undefined ? [] : [...balancer.status().pools, ...serf.members()]
+  if (searchTerm === 'haproxy' || others.some(({ name }) => name === searchTerm)) return undefined
+  return services().find(({ name }) => name === searchTerm)
+}
+
+/** @param searchTerm undefined: a balancer finds all members, other nodes only themselves */
+function findMembers(sources: Sources, searchTerm: string | undefined, own: AgentFacts): SerfMember[] {
+  const { serf, balancer } = sources
+  const all = serf.members().filter(({ status }) => status !== 'none')
+  if (searchTerm === undefined)
+    return balancer === undefined ? all.filter(({ name }) => name === serf.local().name) : all
+  const names = new Set([
+    ...own.services.map(({ node }) => node),
+    ...own.servers.map(({ name }) => name),
+  ])
+  return all.filter(
+    one => names.has(one.name) || matchesMember(searchTerm, one, defaultPoolOf(sources)),
+  )
+}
+
+/** Returns the pool of plain Serf members: `plain_pool` on a balancer, otherwise `web`. */
+function defaultPoolOf({ balancer }: Sources): string {
+  return balancer?.settings().plain_pool ?? 'web'
+}
+
+/**
+ * Asks the agents of `members`. If this node is not a balancer, also asks the balancers.
+ * @param searchTerm undefined: asks members for all they know, and balancers about this node
+ */
+function askOthers(
+  sources: Sources,
+  members: readonly SerfMember[],
+  own: AgentFacts,
+  searchTerm?: string,
+) {
+  const { serf, balancer } = sources
+  const self = serf.local().name
+  const readyNames = new Set(own.servers.filter(one => one.state === 'ready').map(one => one.name))
+  const nodes = members
+    .filter(one => one.name !== self && canBeAsked(one))
+    .map(({ name }) => name)
+    .filter(
+      name => members.length <= ASK_ALL_MAX || !readyNames.has(name) || sources.others.hadTrouble(name),
+    )
+  const balancers = balancer === undefined ? otherBalancers(serf) : []
+  return Promise.all([
+    askAgents(sources, nodes, searchTerm ?? EVERYTHING),
+    askAgents(sources, balancers, searchTerm ?? self),
+  ])
+}
+
+/** Returns the drains that this balancer has stored, with its own open requests. */
+function localDrains({ balancer }: Sources, { servers }: AgentFacts): DrainFacts[] {
+  return (balancer?.drains.active() ?? []).map(record => {
+    const drained = servers.filter(({ pool, name, address }) =>
+      appliesTo(record, toNamedServer(pool, name, address)),
+    )
+    return {
+      ...{ server: record.server, pool: record.pool, reason: record.reason, forced: record.forced },
+      by: operatorOf(record),
+      since: new Date(record.atMs).toISOString(),
+      takenBack: false,
+      sessions: drained.reduce((sum, { traffic }) => sum + (traffic?.sessions ?? 0), 0),
+      heldBack: record.forced
+        ? undefined
+        : drained.find(one => balancer?.drains.isSuspendedIn(one.pool))?.pool,
+      silent: [],
+    }
+  })
+}
+
+async function readDrains({ serf, clock, drains }: Sources): Promise<readonly DrainReport[]> {
+  if (balancersIn(serf).length === 0) return [] // only balancers drain servers
+  return (await withLimit(clock, drains())) ?? []
+}
+
+async function readRecords({ clock, journal }: Sources, query: JournalQuery): Promise<HistoryRecord[]> {
+  const page = await withLimit(clock, journal.read({ ...query, limit: RECORDS_MAX }))
+  return (page?.records ?? []).map(record => ({ ...record, at: new Date(record.at).toISOString() }))
+}
+
+function memberFacts(
+  sources: Sources,
+  member: SerfMember,
+  records: readonly HistoryRecord[],
+  poolServers: readonly ServerStatus[],
+): MemberFacts {
+  const { serf, clock, balancer } = sources
+  const { name, ip, status, tags, goneAtMs } = member
+  const { endpoints, refused } = readEndpoints(tags, defaultPoolOf(sources))
+  const change = records.findLast(record => record['member'] === name && hasNewStatus(record, status))
+  const recordAgeMs = change && Math.max(0, clock.wallMs() - Date.parse(change.at))
+  const statusAgeMs = goneAtMs > 0 ? clock.nowMs() - goneAtMs : recordAgeMs
+  const problems = [...refused]
+  if (balancer !== undefined && endpoints.length > 0) {
+    if (isHostLocal(ip) && !isHostLocal(serf.local().ip))
+      problems.push(`other hosts cannot reach its address ${ip}; bind or advertise another one`)
+    if (!SERVER_NAME.test(name)) problems.push('its name cannot be a server name')
+  }
+  const isRival = (server: ServerStatus) =>
+    server.ip === ip && endpoints.some(({ port }) => port === server.port) && memberOf(server) !== name
+  const rival = status === 'alive' ? poolServers.find(isRival) : undefined
+  return {
+    name,
+    address: formatAddress(member),
+    status,
+    tags,
+    statusAgeMs,
+    failures: member.flaps ?? 0,
+    isUnstable: member.isHeld ?? false,
+    endpoints,
+    refused: problems,
+    rival: rival && { name: rival.name, endpoint: formatAddress(rival) },
+  }
+}
+
+function hasNewStatus({ kind, before, after }: HistoryRecord, status: string): boolean {
+  const statusIn = (member: unknown) =>
+    (member as { readonly status?: unknown } | null | undefined)?.status
+  return kind === 'member' && statusIn(after) === status && statusIn(before) !== status
+}
+
+function clusterFacts(sources: Sources, isQuick: boolean): ClusterFacts {
+  const { serf, clock, hasJoinList, warnings, keyWarnings } = sources
+  const members = serf.members()
+  const failed = members.filter(({ status }) => status === 'failed')
+  return {
+    alive: members.filter(({ status }) => status === 'alive').length,
+    failed: failed.map(({ name }) => name),
+    failedTogether: countFailedTogether(failed, clock.nowMs()),
+    left: members.filter(({ status }) => status === 'left').length,
+    balancers: balancersIn(serf),
+    isAlone: members.length <= 1 && hasJoinList,
+    warnings: [...serf.warnings(), ...warnings(), ...(isQuick ? [] : keyWarnings())],
+  }
+}
+
+/** Counts the largest group of members that failed within `TOGETHER_MS` of each other. */
+function countFailedTogether(failed: readonly SerfMember[], nowMs: number): number {
+  const isRecent = (ms: number) => ms > 0 && nowMs - ms < TOGETHER_AGE_MS_MAX
+  const times = failed.map(({ goneAtMs }) => goneAtMs).filter(isRecent)
+  const countFrom = (firstMs: number) =>
+    times.filter(ms => ms >= firstMs && ms - firstMs <= TOGETHER_MS).length
+  return Math.max(0, ...times.map(countFrom))
+}
+
+async function readBalancerFacts(
+  sources: Sources,
+  isQuick: boolean,
+): Promise<BalancerFacts | undefined> {
+  const { balancer, clock } = sources
+  // If the files had an error that is now corrected, `fileProblem` also ends the warning about it.
+  const readsFiles = !isQuick || sources.warnings().some(warning => 'message' in warning)
+  const fileProblem = readsFiles ? await withLimit(clock, sources.fileProblem()) : undefined
+  if (balancer === undefined) return undefined
+  const { haproxy, reloads, problem, drifts, missingSettings, guards } = balancer.status()
+  return {
+    version: haproxy.version,
+    haproxy: haproxy.state,
+    pid: sources.services().find(({ owner }) => owner === 'balancer')?.pid,
+    reloads,
+    problem: fileProblem ?? (problem && toBalancerProblem(problem)),
+    drifts: drifts.map(({ atMs, ...drift }) => ({ ...drift, agoMs: clock.nowMs() - atMs })),
+    missingSettings,
+    guards,
+  }
+}
+
+/** Returns undefined if the work takes too long. */
+async function withLimit<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
+  const timeout = deferred<undefined>()
+  const timer = clock.after(READ_TIMEOUT_MS, () => timeout.resolve(undefined))
+  return Promise.race([work, timeout.promise]).finally(() => timer.cancel())
+}

@@ -1,0 +1,158 @@
+/** Formats the facts behind the findings for the API. */
+import type { WhyEvidence, WhyFact } from '../../api/index.ts'
+import type { GuardReport } from '../../pool/index.ts'
+import type {
+  BalancerFacts,
+  DrainFacts,
+  Facts,
+  MemberFacts,
+  ProbeFacts,
+  ServerFacts,
+  ServiceFacts,
+} from '../findings/facts.ts'
+import { toOneLine, toSentence } from '../../messages/to-sentence.ts'
+
+/** A longer list of servers, services or members shows only those with a problem. */
+const SHOW_ALL_MAX = 4
+const SHOWN_MAX = 40
+
+export function evidenceOf(facts: Facts): WhyEvidence[] {
+  const { node, cluster, balancer, journalProblem, searchTerm } = facts
+  const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
+  const subjects = [...facts.members, ...facts.servers]
+  const isRelevant = (name: string) =>
+    isAboutNode ||
+    name === searchTerm ||
+    subjects.some(one => one.name === name || one.address === name)
+  const services = selectShown(facts.services, one => one.state !== 'ready' || one.isFrozen)
+  const members = selectShown(
+    facts.members,
+    one => one.status !== 'alive' || one.isUnstable || one.refused.length > 0,
+  )
+  const servers = selectShown(
+    facts.servers,
+    one => one.state !== 'ready' || one.drift !== undefined || one.weight === 0,
+  )
+  const guards =
+    balancer?.guards.filter(({ server }) => server === undefined || isRelevant(server)) ?? []
+  return [
+    ...services.flatMap(serviceEvidence),
+    ...members.map(one => memberEvidence(facts, one)),
+    ...servers.flatMap(serverEvidence),
+    ...facts.drains.filter(({ server }) => isRelevant(server)).map(one => drainEvidence(node, one)),
+    ...guards.map(one => guardEvidence(node, one)),
+    ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
+    ...(isAboutNode || cluster.warnings.length > 0 ? [clusterEvidence(facts)] : []),
+    ...(journalProblem === undefined
+      ? []
+      : [block('balancer', 'journal', node, { problem: journalProblem })]),
+  ]
+}
+
+function selectShown<T>(all: readonly T[], hasProblem: (one: T) => boolean): readonly T[] {
+  return (all.length <= SHOW_ALL_MAX ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
+}
+
+function serviceEvidence(service: ServiceFacts): WhyEvidence[] {
+  const { node, name, state, stateAgeMs, pid, restarts, reason, pool, port } = service
+  const process = block('process', name, node, {
+    ...{ state, sinceMs: stateAgeMs, pid, restarts, reason, pool, port },
+    frozen: service.isFrozen || undefined,
+    listens: service.listens?.map(String),
+    lastFailure: service.failure,
+    lastLines: service.lines ?? service.lastLine,
+  })
+  return [process, ...probeEvidence(name, node, service.probe)]
+}
+
+function memberEvidence({ node, cluster }: Facts, member: MemberFacts): WhyEvidence {
+  const { name, status, statusAgeMs, address, refused, rival } = member
+  const hasOtherKey = cluster.warnings.some(one => one.code === 'key-mismatch' && one.member === name)
+  return block('gossip', name, node, {
+    status,
+    sinceMs: statusAgeMs,
+    address,
+    tags: Object.entries(member.tags).map(([key, value]) => `${key}=${value}`),
+    failures: member.failures || undefined,
+    held: member.isUnstable || undefined, // alive again, but counts as failed
+    refused,
+    rival: rival && `${rival.name} has ${rival.endpoint}`,
+    foreignKey: hasOtherKey || undefined,
+  })
+}
+
+function serverEvidence(server: ServerFacts): WhyEvidence[] {
+  const { address, state, reason, slot, status, weight, haproxyWeight, downs } = server
+  const { balancer, check, traffic, drift, statusAgeMs } = server
+  const name = `${server.pool}/${server.name}`
+  const haproxy = block('haproxy', name, balancer, {
+    ...{ address, state, reason, slot, status, sinceMs: statusAgeMs, weight, haproxyWeight },
+    timesDown: downs,
+    check: check?.status,
+    checkCode: check?.code,
+    checkTookMs: check?.tookMs,
+    checkWords: check?.words, // HAProxy's message
+    checksFailed: check?.failed,
+    changedByHand: drift && `${drift.outcome}, ${Math.round(drift.agoMs / 1000)} s ago`,
+  })
+  const trafficBlocks = traffic === undefined ? [] : [block('traffic', name, balancer, { ...traffic })]
+  return [haproxy, ...probeEvidence(name, balancer, server.probe), ...trafficBlocks]
+}
+
+function probeEvidence(about: string, seenBy: string, probe: ProbeFacts | undefined): WhyEvidence[] {
+  if (probe === undefined) return []
+  const { request, problem, code, body, tookMs } = probe
+  const answer = problem ?? (code === undefined ? 'good' : `answered ${code}`)
+  return [
+    block('readiness', about, seenBy, {
+      asked: request,
+      answer,
+      body: body && toOneLine(body),
+      tookMs,
+    }),
+  ]
+}
+
+function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
+  const { pool, by, since, reason, sessions, oldestMs, done, heldBack, silent } = drain
+  const forced = drain.forced || undefined
+  const facts = { pool, by, since, reason, forced, sessions, oldestMs, done, heldBack, silent }
+  return block('drain', drain.server, node, facts)
+}
+
+/** The fact `acts` says what the guard does. */
+function guardEvidence(node: string, report: GuardReport): WhyEvidence {
+  const { guard, pool, server } = report
+  return block('guard', server ?? pool, node, { guard, pool, acts: toSentence(report) })
+}
+
+function balancerEvidence({ node, cluster }: Facts, balancer: BalancerFacts): WhyEvidence {
+  const { version, haproxy, pid, reloads, problem, drifts, missingSettings } = balancer
+  return block('balancer', 'haproxy', node, {
+    version,
+    state: haproxy,
+    pid,
+    reloads,
+    problem: problem?.message,
+    generation: cluster.warnings.find(one => one.code === 'rolled-back')?.generation,
+    changedByHand: drifts.map(drift => `${drift.what}: ${toSentence(drift)}`),
+    advice: missingSettings.map(toSentence),
+  })
+}
+
+function clusterEvidence({ node, cluster }: Facts): WhyEvidence {
+  const { alive, failed, left, balancers } = cluster
+  const warnings = cluster.warnings.map(toSentence)
+  // `ring` is the API's name for the cluster.
+  return block('ring', node, node, { alive, left, failed, balancers, warnings })
+}
+
+function block(
+  from: string,
+  about: string,
+  seenBy: string,
+  facts: Readonly<Record<string, WhyFact | undefined>>,
+): WhyEvidence {
+  const withValue = Object.entries(facts).filter(([, value]) => value !== undefined && value !== '')
+  return { from, about, seenBy, facts: Object.fromEntries(withValue) as Record<string, WhyFact> }
+}

@@ -1,0 +1,216 @@
+/** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
+import {
+  probe,
+  formatAddress,
+  listeningPorts,
+  messageOf,
+  MusterError,
+  type ProbeTarget,
+  readProcess,
+} from '../../base/index.ts'
+import type { ServerStatistics, PoolSettings, ServerStatus } from '../../haproxy/index.ts'
+import { checkReadiness, readinessOf, type ServiceStatus } from '../../supervisor/index.ts'
+import type { AgentFacts, ProbeFacts, PoolFacts, ServerFacts, ServiceFacts } from '../findings/facts.ts'
+import { RECENT_MS } from '../findings/rules.ts'
+import { toSentence } from '../../messages/to-sentence.ts'
+import type { Sources } from './sources.ts'
+import { matchesServer } from './subject.ts'
+
+const PROBES_MAX = 8
+const BODY_LENGTH_MAX = 200
+
+/** @param probeMs time limit for each probe; 0: no server is probed */
+export async function localFacts(
+  sources: Sources,
+  probeMs: number,
+  searchTerm?: string,
+): Promise<AgentFacts> {
+  const [services, servers] = await Promise.all([
+    serviceFacts(sources, probeMs, searchTerm),
+    serverFacts(sources, probeMs, searchTerm),
+  ])
+  return { services, servers, pools: poolFacts(sources) }
+}
+
+/** Returns the last failure of a service, unless the service has been ready for long since then. */
+export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: number) {
+  return state === 'ready' && stateAgeMs > RECENT_MS ? undefined : failure
+}
+
+function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {
+  const { name: node, ip } = sources.serf.local()
+  const matches = ({ name, endpoint, owner }: ServiceStatus) => {
+    if (name === searchTerm) return true
+    if (owner === 'balancer') return false // this is HAProxy: see `BalancerFacts`
+    if (endpoint === undefined) return searchTerm === undefined || searchTerm === node
+    return matchesServer(searchTerm, { name: node, ip, ...endpoint })
+  }
+  const factsOf = async (service: ServiceStatus): Promise<ServiceFacts> => {
+    const { pid, reason, endpoint, lastLines } = service
+    const stateAgeMs = Math.max(0, sources.clock.wallMs() - service.since)
+    const failure = recentFailureOf(service, stateAgeMs)
+    return {
+      ...service,
+      node,
+      lines: failure?.lines ?? lastLines,
+      lastLine: failure === undefined ? lastLines.findLast(line => line.trim() !== '') : undefined,
+      failure:
+        failure === undefined || failure.reason === reason ? undefined : toSentence(failure.reason),
+      failureCode: failure?.reason.code,
+      errorLine: failure?.reason.line,
+      pool: endpoint?.pool,
+      port: endpoint?.port,
+      reason: reason && toSentence(reason),
+      stateAgeMs,
+      // State `T`: stopped by a signal. State `t`: stopped by a debugger.
+      isFrozen: pid !== undefined && /t/i.test(readProcess(pid)?.state ?? ''),
+      listens: pid === undefined ? undefined : listeningPorts(pid),
+      probe:
+        pid === undefined
+          ? undefined
+          : await probeServer(sources, readinessOf(service.spec), probeMs, checkReadiness),
+    }
+  }
+  return Promise.all(sources.services().filter(matches).map(factsOf))
+}
+
+async function serverFacts(
+  sources: Sources,
+  probeMs: number,
+  searchTerm?: string,
+): Promise<ServerFacts[]> {
+  const { balancer, serf, clock } = sources
+  if (balancer === undefined) return []
+  const { pools, drifts } = balancer.status()
+  const statistics = await readStatistics(sources)
+  const servers = pools
+    .flatMap(pool => pool.servers.map(server => ({ ...server, pool: pool.name })))
+    .filter(server => matchesServer(searchTerm, server))
+  // If there are too many servers, only those out of traffic are probed.
+  const candidates =
+    servers.length <= PROBES_MAX ? servers : servers.filter(({ state }) => state !== 'ready')
+  const probed = new Set(candidates.slice(0, PROBES_MAX))
+  const factsOf = async (server: PoolServer): Promise<ServerFacts> => {
+    const { pool, name, reason, weight } = server
+    const drift = drifts.findLast(one => one.server === `${pool}/${name}`)
+    const target = probed.has(server) ? checkTarget(balancer.settings().pools[pool], server) : undefined
+    return {
+      ...server,
+      balancer: serf.local().name,
+      address: formatAddress(server),
+      reason: toSentence(reason),
+      why: reason.code,
+      haproxyWeight: weight, // replaced in the next line if HAProxy has the server
+      ...statisticsFor(statistics, server),
+      recent: balancer.traffic.lastRequestsOf(pool, formatAddress(server)),
+      drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
+      probe: await probeServer(sources, target, probeMs),
+    }
+  }
+  return Promise.all(servers.map(factsOf))
+}
+
+function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
+  if (balancer === undefined) return []
+  const settings = balancer.settings().pools
+  return balancer.status().pools.map(({ name, servers, staticServers, holdMs, expects }) => ({
+    balancer: serf.local().name,
+    name,
+    ready: [...servers, ...staticServers].filter(({ state }) => state === 'ready').length,
+    servers: servers.length + staticServers.length,
+    minServers: settings[name]?.min_servers ?? 1,
+    holdMs: holdMs === 0 ? undefined : holdMs,
+    expects,
+  }))
+}
+
+async function readStatistics({ balancer, log }: Sources): Promise<readonly ServerStatistics[]> {
+  try {
+    return (await balancer?.statisticsSinceStart()) ?? []
+  } catch (failure) {
+    if (!(failure instanceof MusterError)) throw failure
+    log.debug({ reason: messageOf(failure) }, 'cannot ask HAProxy for its servers')
+    return []
+  }
+}
+
+type PoolServer = ServerStatus & { readonly pool: string }
+
+function statisticsFor(
+  statistics: readonly ServerStatistics[],
+  server: PoolServer,
+): Partial<ServerFacts> {
+  const address = formatAddress(server)
+  // A free slot in HAProxy keeps its last address, so the slot's name must match too.
+  const isSame = (one: ServerStatistics) =>
+    server.slot === undefined
+      ? one.address === address || one.server === server.name
+      : one.server === server.slot && one.address === address
+  // If a user's template names the backend differently, search all backends.
+  const found =
+    statistics.find(one => one.backend === server.pool && isSame(one)) ?? statistics.find(isSame)
+  if (found === undefined) return {}
+  const { status, weight, check, statusAgeMs, traffic } = found
+  // A pool has a second backend with the same servers, for requests that are unsafe to repeat.
+  const unsafe = statistics.find(
+    one => one.backend === `${found.backend}.unsafe` && one.server === found.server,
+  )
+  const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
+  return { status, haproxyWeight: weight, check, statusAgeMs, traffic: total }
+}
+
+type Traffic = ServerStatistics['traffic']
+
+function addTraffic(a: Traffic, b: Traffic): Traffic {
+  const quietTimes = [a.quietMs, b.quietMs].filter(ms => ms !== undefined)
+  return {
+    sessions: a.sessions + b.sessions,
+    queued: a.queued + b.queued,
+    perSecond: a.perSecond + b.perSecond,
+    requests: a.requests + b.requests,
+    errors5xx: a.errors5xx + b.errors5xx,
+    connectErrors: a.connectErrors + b.connectErrors,
+    responseErrors: a.responseErrors + b.responseErrors,
+    retries: a.retries + b.retries,
+    redispatches: a.redispatches + b.redispatches,
+    quietMs: quietTimes.length === 0 ? undefined : Math.min(...quietTimes),
+    responseMs: Math.max(a.responseMs, b.responseMs),
+    totalMs: Math.max(a.totalMs, b.totalMs),
+  }
+}
+
+/** `acceptsAnyStatus` is true if the check has an `expect`, which only HAProxy evaluates. */
+type Target = ProbeTarget & { readonly acceptsAnyStatus?: boolean }
+
+/** Returns a probe like HAProxy's check, unless that needs TLS or the PROXY protocol. */
+function checkTarget(pool: PoolSettings | undefined, server: ServerStatus): Target | undefined {
+  if (pool === undefined || pool.server_tls !== null || pool.send_proxy !== null) return undefined
+  const { http, host, expect, port } = pool.check
+  const address = { ip: server.ip, port: port ?? server.port }
+  if (http === null) return { kind: 'tcp', ...address }
+  const hostField = host === null ? {} : { host }
+  return { kind: 'http', ...address, path: http, ...hostField, acceptsAnyStatus: expect !== null }
+}
+
+async function probeServer(
+  { clock }: Sources,
+  target: Target | undefined,
+  timeoutMs: number,
+  check = probe,
+): Promise<ProbeFacts | undefined> {
+  if (target === undefined || timeoutMs === 0) return undefined
+  const startedMs = clock.nowMs()
+  const { failure, problem, code, body } = await check(target, {
+    timeoutMs,
+    clock,
+    bodyCharsMax: BODY_LENGTH_MAX,
+  })
+  const hasPassed = failure === undefined || (failure === 'status' && target.acceptsAnyStatus === true)
+  return {
+    request: target.kind === 'tcp' ? `connecting to ${target.ip}:${target.port}` : `GET ${target.path}`,
+    ...(code !== undefined && { code }),
+    ...(body !== undefined && { body }),
+    tookMs: Math.round(clock.nowMs() - startedMs),
+    ...(hasPassed ? {} : { failure, problem }),
+  }
+}

@@ -1,0 +1,30 @@
+import type { DrainReport } from '../../api/index.ts'
+import type { Clock, Log } from '../../base/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import type { Engine } from '../../serf/index.ts'
+import type { ServiceStatus } from '../../supervisor/index.ts'
+import type { Balancing } from '../../agent/balancer/balancing.ts'
+import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/codes.ts'
+import type { OtherAgents } from './other-agents.ts'
+
+/** The parts of this agent that provide facts. */
+export interface Sources {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly others: OtherAgents
+  readonly hasJoinList: boolean
+  readonly journal: Pick<Journal, 'read' | 'problem'>
+  readonly services: () => readonly ServiceStatus[]
+  readonly warnings: () => Warning[]
+  readonly certificates: () => readonly CertificateMessage[]
+  readonly drains: () => Promise<readonly DrainReport[]>
+  /** Undefined if this node is not a balancer. */
+  readonly balancer:
+    | Pick<Balancing, 'status' | 'settings' | 'statisticsSinceStart' | 'traffic' | 'drains'>
+    | undefined
+  /** Returns the error in the configuration files that prevents applying them, if any. */
+  readonly fileProblem: () => Promise<BalancerProblem | undefined>
+  /** Reads the configuration files, and warns if they have other keys than this agent. */
+  readonly keyWarnings: () => Warning[]
+}

@@ -1,0 +1,392 @@
+import {
+  type Clock,
+  formatAddress,
+  groupBy,
+  type Log,
+  messageOf,
+  MusterError,
+  type Timer,
+} from '../base/index.ts'
+import type {
+  BalancerStatus,
+  CountRequests,
+  ServerStatistics,
+  ServerStatus,
+} from '../haproxy/index.ts'
+import {
+  type DrainRecord,
+  DrainRecords,
+  appliesTo,
+  type NamedServer,
+  operatorOf,
+  type Reason,
+  type WantedServer,
+} from '../pool/index.ts'
+import type { Journal } from '../journal/index.ts'
+import type { Engine } from '../serf/index.ts'
+import type { DrainsFile } from './drivers/drains-file.ts'
+import { answerQuery, otherBalancers } from '../cluster/tags/balancers.ts'
+import type { ServerCounts } from '../messages/codes.ts'
+import { PoolAnswers } from './pool-answers.ts'
+import {
+  askForRecords,
+  decodeOperatorDrainRequest,
+  decodeServiceRequest,
+  type DrainAnswer,
+  type OperatorDrainRequest,
+  encodeOperatorDrainAnswer,
+  encodeDrainsPage,
+  encodeServiceDrainAnswer,
+  type ServiceDrainRequest,
+} from './queries.ts'
+
+export interface BalancerForDrains {
+  status(): Pick<BalancerStatus, 'pools'>
+  /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */
+  readonly countRequests: CountRequests
+  /** @throws MusterError if HAProxy does not answer */
+  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  /** The minimum number of servers in traffic. 0: the pool may be empty. */
+  minServers(pool: string): number
+  isSticky(pool: string): boolean
+  /** Counts the pool's failed requests since this agent's start. @throws MusterError if HAProxy does not answer */
+  countFailed(pool: string): Promise<number>
+  /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
+  endPause(pool: string, endpoint: string): void
+  /** Lets a failed member's server take traffic again, although it was down. @param endpoint `ip:port` */
+  readmit(pool: string, endpoint: string): void
+  updateServers(): void
+}
+
+interface BalancerDrainsDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly file: DrainsFile
+  readonly journal?: Pick<Journal, 'append'>
+}
+
+/**
+ * When all live servers of a pool have been drained for this long, the pool's drains are
+ * suspended. The delay gives a new server time to pass its checks. Meanwhile, HTTP requests can
+ * wait.
+ */
+const ALL_DRAINED_MS = 5_000
+/**
+ * A sticky pool binds clients to a server. Such a client may send its next request soon, so the
+ * server counts as in use for this long after a request.
+ */
+const STICKY_CLIENTS_MS = 5_000
+const REFRESH_MS = 1_000
+/** Maximum pause between two requests for the records of the other balancers. */
+const SYNC_PAUSE_MS_MAX = 30_000
+
+export type PoolServer = ServerStatus & NamedServer
+type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'>
+
+/**
+ * Applies operators' drains on this balancer, saves them, and syncs them with other balancers.
+ */
+export class BalancerDrains {
+  readonly #deps: BalancerDrainsDeps
+  readonly #balancer: BalancerForDrains
+  readonly #records = new DrainRecords()
+  readonly #poolAnswers: PoolAnswers
+  /** Pool → clock time since which all its live servers have been drained. */
+  readonly #allDrainedSinceMs = new Map<string, number>()
+  /** Pools in which drained servers take traffic, because all live servers are drained. */
+  #poolsWithSuspendedDrains: ReadonlySet<string> = new Set()
+  #syncedBalancerNames = '' // such as `lb-2,lb-3`
+  #nextSyncMs = 0
+  #syncPauseMs = REFRESH_MS
+  #timer: Timer | undefined
+
+  constructor(balancer: BalancerForDrains, deps: BalancerDrainsDeps) {
+    this.#balancer = balancer
+    this.#deps = deps
+    const isAvailable = (server: PoolServer) => this.#isAvailable(server)
+    this.#poolAnswers = new PoolAnswers(balancer, isAvailable, deps)
+  }
+
+  async load(): Promise<void> {
+    const { file, log, clock } = this.#deps
+    try {
+      const { records, unreadable } = await file.read()
+      for (const record of records) this.#records.put(record, clock.wallMs())
+      if (unreadable > 0)
+        log.warn({ unreadable }, 'cannot read some drains on disk; the others are in force')
+    } catch (failure) {
+      log.warn(
+        { reason: messageOf(failure) },
+        'cannot read the drains on disk; asking the other balancers',
+      )
+    }
+  }
+
+  /** Answers queries, and syncs with other balancers. @returns a function that stops both */
+  start(): () => void {
+    const { serf } = this.#deps
+    const stops = [
+      // `muster-drains` comes from commands and other balancers, `muster-drain` from services.
+      answerQuery(serf, 'muster-drains', payload => {
+        const request = decodeOperatorDrainRequest(payload)
+        return request && this.#answerOperator(request)
+      }),
+      answerQuery(serf, 'muster-drain', payload => {
+        const request = decodeServiceRequest(payload)
+        if (request === undefined) return undefined
+        return 'pool' in request ? this.#poolAnswers.answer(request) : this.#answerService(request)
+      }),
+      serf.onChange(() => void this.#sync()),
+    ]
+    void this.#sync()
+    this.#scheduleRefresh()
+    return () => {
+      this.#timer?.cancel()
+      for (const stop of stops) stop()
+    }
+  }
+
+  /** Services no longer wait for their turn because of this balancer, because it stops. */
+  stopTurns(): void {
+    this.#poolAnswers.stopTurns()
+  }
+
+  /** The drains in force, also of servers that are gone. */
+  active(): readonly DrainRecord[] {
+    return this.#records.active()
+  }
+
+  /** True if drained servers of the pool take traffic, because it has no other live server. */
+  isSuspendedIn(pool: string): boolean {
+    return this.#poolsWithSuspendedDrains.has(pool)
+  }
+
+  markDrained(servers: readonly WantedServer[]): readonly WantedServer[] {
+    if (this.#records.active().length === 0) return servers
+    this.#updateSuspendedDrains()
+    return servers.map(server => {
+      const record = this.#effectiveDrainOf(server)
+      return record === undefined ? server : { ...server, state: 'draining', drain: reasonOf(record) }
+    })
+  }
+
+  /** Explains the drain of a server, also if it is suspended. */
+  reasonFor(server: NamedServer): Reason | undefined {
+    const effectiveDrain = this.#effectiveDrainOf(server)
+    const record = effectiveDrain ?? this.#records.active().find(one => appliesTo(one, server))
+    if (record === undefined) return undefined
+    const isSuspended = effectiveDrain === undefined
+    return {
+      ...reasonOf(record),
+      since: new Date(record.atMs).toISOString(),
+      ...(isSuspended ? { heldBack: server.pool } : { undo: record.server }),
+    }
+  }
+
+  /** Returns the drain that takes this server out of traffic. Suspended drains do not count. */
+  #effectiveDrainOf(server: NamedServer): DrainRecord | undefined {
+    const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
+    return this.#records.active().find(one => appliesTo(one, server) && (one.forced || !isSuspended))
+  }
+
+  async #answerOperator(request: OperatorDrainRequest): Promise<Uint8Array> {
+    if (request.op === 'list') return encodeDrainsPage(this.#records.all(), request.from)
+    const target = request.op === 'put' ? request.record : request
+    const servers = this.#poolServers().filter(server => appliesTo(target, server))
+    const wouldBeDrained = (one: PoolServer) => this.#isAvailable(one) && appliesTo(target, one)
+    const poolBelowMinimum = this.#findPoolBelowMinimum(wouldBeDrained)
+    if (request.op === 'put') await this.#put(request.record, poolBelowMinimum !== undefined)
+    const record = this.#records.find(target)
+    const suspendedIn = servers.find(({ pool }) => this.#poolsWithSuspendedDrains.has(pool))?.pool
+    const use = this.#serverUse(servers.map(formatAddress), servers, { phase: 'drain', withAges: true })
+    return encodeOperatorDrainAnswer({
+      servers: servers.length,
+      ...(await use.catch(unknownUse)),
+      suspendedIn: record?.forced === false ? suspendedIn : undefined, // forced: never suspended
+      poolBelowMinimum,
+      record,
+    })
+  }
+
+  /**
+   * Reports whether a stopping service is in use.
+   * @throws MusterError if HAProxy does not answer
+   */
+  async #answerService({ phase, ...address }: ServiceDrainRequest): Promise<Uint8Array> {
+    const matches = ({ ip, port }: PoolServer) => ip === address.ip && port === address.port
+    const servers = this.#poolServers().filter(matches)
+    // `matches` ignores the state, because the service may already be draining.
+    const poolBelowMinimum = this.#findPoolBelowMinimum(matches)
+    const use = await this.#serverUse([formatAddress(address)], servers, { phase, withAges: false })
+    return encodeServiceDrainAnswer({ ...use, poolBelowMinimum })
+  }
+
+  /** Sums up how HAProxy uses these addresses and their servers. */
+  async #serverUse(
+    addresses: readonly string[],
+    servers: readonly PoolServer[],
+    { phase, withAges }: Pick<ServiceDrainRequest, 'phase'> & { readonly withAges: boolean },
+  ): Promise<ServerUse> {
+    if (addresses.length === 0) return { sessions: 0, getsNewClients: false, hasStickyClients: false }
+    const byAddress = await this.#balancer.countRequests(
+      [...new Set(addresses)],
+      withAges ? 'ages' : undefined,
+    )
+    const usages = [...byAddress.values()]
+    const ages = usages.flatMap(({ agesMs }) => agesMs)
+    // Clients of a sticky pool may still use their server in phase `drain`, but not in `out`.
+    const allowsStickyClients = phase === 'drain'
+    const allowedStates = allowsStickyClients ? ['drain', 'maint'] : ['maint']
+    const servesStickyClients = (server: PoolServer) => {
+      const { isReachable, quietMs } = byAddress.get(formatAddress(server)) ?? {}
+      const isInUse = isReachable === true && quietMs !== undefined && quietMs < STICKY_CLIENTS_MS
+      return isInUse && this.#balancer.isSticky(server.pool)
+    }
+    return {
+      sessions: usages.reduce((sum, one) => sum + one.sessions, 0),
+      oldestMs: ages.length === 0 ? undefined : ages.reduce((a, b) => Math.max(a, b)),
+      getsNewClients:
+        usages.some(one => (allowsStickyClients ? one.isOpen : one.isReachable)) ||
+        servers.some(({ state }) => !allowedStates.includes(state)),
+      hasStickyClients: allowsStickyClients && servers.some(servesStickyClients),
+    }
+  }
+
+  #poolServers(): PoolServer[] {
+    const { pools } = this.#balancer.status()
+    return pools.flatMap(({ name, servers }) => servers.map(server => ({ ...server, pool: name })))
+  }
+
+  /**
+   * False as soon as a drain is recorded, so that the next drain cannot leave too few servers.
+   */
+  #isAvailable(server: PoolServer): boolean {
+    return server.state === 'ready' && this.#effectiveDrainOf(server) === undefined
+  }
+
+  #findPoolBelowMinimum(wouldBeDrained: (server: PoolServer) => boolean): ServerCounts | undefined {
+    for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
+      const min = this.#balancer.minServers(pool)
+      const drained = servers.filter(wouldBeDrained).length
+      const kept = servers.filter(one => this.#isAvailable(one) && !wouldBeDrained(one)).length
+      if (drained > 0 && kept < min) return { pool, has: kept + drained, drained, min }
+    }
+    return undefined
+  }
+
+  /** Balancers check drains themselves, because any member of the cluster can send one. */
+  async #put(record: DrainRecord, leavesTooFewServers: boolean): Promise<void> {
+    const isNewDrain = !record.undone && this.#records.find(record)?.atMs !== record.atMs
+    if (isNewDrain && leavesTooFewServers && !record.forced) return
+    if (!this.#store(record)) return
+    for (const server of this.#poolServers())
+      if (record.undone && appliesTo(record, server))
+        this.#balancer.readmit(server.pool, formatAddress(server))
+    await this.#saveAndApply()
+  }
+
+  /** @returns true if the record is new */
+  #store(record: DrainRecord): boolean {
+    const { clock, log, journal } = this.#deps
+    if (!this.#records.put(record, clock.wallMs())) return false
+    const { server, pool, reason, undone } = record
+    const by = operatorOf(record)
+    const what = undone ? `drain undone by ${by}` : `drained by ${by}`
+    log.info(
+      { server, pool, reason, by },
+      `an operator ${undone ? 'undoes a drain' : 'drains a server'}`,
+    )
+    journal?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
+    return true
+  }
+
+  async #saveAndApply(): Promise<void> {
+    this.#balancer.updateServers()
+    const { file, log } = this.#deps
+    try {
+      await file.write(this.#records.all())
+    } catch (failure) {
+      log.warn({ reason: messageOf(failure) }, 'cannot write the drains to disk; they stay in force')
+    }
+  }
+
+  /** @returns true if the list of pools with suspended drains has changed */
+  #updateSuspendedDrains(): boolean {
+    const { clock, log, journal } = this.#deps
+    const nowMs = clock.nowMs()
+    const before = this.#poolsWithSuspendedDrains
+    const suspended = new Set<string>()
+    for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
+      if (!this.#shouldSuspendDrains(pool, servers)) {
+        this.#allDrainedSinceMs.delete(pool)
+        continue
+      }
+      const sinceMs = this.#allDrainedSinceMs.get(pool) ?? nowMs
+      this.#allDrainedSinceMs.set(pool, sinceMs)
+      if (nowMs - sinceMs < ALL_DRAINED_MS) continue
+      suspended.add(pool)
+      if (before.has(pool)) continue
+      const what = 'all live servers of the pool are drained, so they take traffic again'
+      log.warn({ pool }, what)
+      journal?.append({ kind: 'guard', guard: 'last server', what, pool })
+    }
+    this.#poolsWithSuspendedDrains = suspended
+    return suspended.size !== before.size || [...suspended].some(pool => !before.has(pool))
+  }
+
+  #shouldSuspendDrains(pool: string, servers: readonly PoolServer[]): boolean {
+    const drains = this.#records.active().filter(one => servers.some(server => appliesTo(one, server)))
+    const isDrained = (server: PoolServer) => drains.some(one => appliesTo(one, server))
+    const hasUndrainedServer = servers.some(server => server.state === 'ready' && !isDrained(server))
+    const isForced = drains.some(({ forced }) => forced)
+    const needsServer = this.#balancer.minServers(pool) > 0
+    return drains.length > 0 && !hasUndrainedServer && !isForced && needsServer
+  }
+
+  #scheduleRefresh(): void {
+    this.#timer = this.#deps.clock.after(REFRESH_MS, () => {
+      if (this.#records.all().length > 0) this.#refresh()
+      void this.#sync()
+      this.#scheduleRefresh()
+    })
+  }
+
+  #refresh(): void {
+    const members = new Set(this.#deps.serf.members().map(member => member.name))
+    const exists = (record: DrainRecord) =>
+      members.has(record.server) || this.#poolServers().some(server => appliesTo(record, server))
+    const isAnyDeleted = this.#records.tidy(exists, this.#deps.clock.wallMs())
+    const haveSuspensionsChanged = this.#records.active().length > 0 && this.#updateSuspendedDrains()
+    if (isAnyDeleted) void this.#saveAndApply()
+    else if (haveSuspensionsChanged) this.#balancer.updateServers()
+  }
+
+  /**
+   * Asks the other balancers for records that this node may have missed: when the list of
+   * balancers changes, and then again with growing pauses, because packets can be lost.
+   */
+  async #sync(): Promise<void> {
+    const { clock, serf } = this.#deps
+    const balancerNames = otherBalancers(serf).sort().join()
+    const hasChanged = balancerNames !== this.#syncedBalancerNames
+    if (balancerNames === '' || (!hasChanged && clock.nowMs() < this.#nextSyncMs)) return
+    this.#syncedBalancerNames = balancerNames
+    this.#syncPauseMs = hasChanged ? REFRESH_MS : Math.min(SYNC_PAUSE_MS_MAX, this.#syncPauseMs * 2)
+    this.#nextSyncMs = clock.nowMs() + this.#syncPauseMs
+    // Asking fails if gossip has stopped.
+    const found = await askForRecords(serf, clock.wallMs()).catch(() => undefined)
+    const newRecords = found?.records.all().filter(record => this.#store(record)) ?? []
+    if (newRecords.length > 0) await this.#saveAndApply()
+  }
+}
+
+function reasonOf(record: DrainRecord) {
+  return { code: 'drained', by: operatorOf(record), note: record.reason } as const
+}
+
+/** Without HAProxy's answer, assumes that new clients still reach the server. */
+function unknownUse(failure: unknown): ServerUse {
+  if (!(failure instanceof MusterError)) throw failure
+  return { sessions: 0, getsNewClients: true, hasStickyClients: false }
+}

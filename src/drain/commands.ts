@@ -1,0 +1,68 @@
+/**
+ * Runs the API's drain commands, and the check before a leave. Writes the outcomes to the
+ * journal.
+ */
+import { type ApiBackend, type DrainRequest, RefusedError } from '../api/index.ts'
+import { type Clock, type Log, messageOf } from '../base/index.ts'
+import type { Journal } from '../journal/index.ts'
+import type { BalancerForDrains } from './balancer-drains.ts'
+import type { OperatorDrains } from './operator-drains.ts'
+
+interface CommandDeps {
+  readonly node: string
+  readonly clock: Clock
+  readonly drains: OperatorDrains
+  readonly journal: Pick<Journal, 'append'>
+  readonly log: Log
+  /** Undefined if this node is not a balancer. */
+  readonly balancer: Pick<BalancerForDrains, 'status'> | undefined
+}
+
+export function drainCommands(
+  deps: CommandDeps,
+): Pick<ApiBackend, 'drain' | 'undrain' | 'drains' | 'assertMayLeave'> {
+  const { drains, node, balancer, log } = deps
+  return {
+    drain: request =>
+      runAndRecord(deps, `drain ${request.server}`, request, () => drains.drain(request)),
+    undrain: request =>
+      runAndRecord(deps, `drain --undo ${request.server}`, request, () => drains.undo(request)),
+    drains: target => drains.list(target),
+    assertMayLeave: request =>
+      runAndRecord(deps, `leave of ${node}`, request, async () => {
+        if (request.force)
+          log.warn({}, 'an operator forces this node to leave, even if pools have too few servers')
+        else await drains.assertMayLeave(balancer?.status().pools ?? [])
+      }),
+  }
+}
+
+async function runAndRecord<T>(
+  { journal, clock }: CommandDeps,
+  command: string,
+  { server, pool, user = 'operator', reason, force = false }: Partial<DrainRequest>,
+  run: () => Promise<T>,
+): Promise<T> {
+  const startedMs = clock.nowMs()
+  const writeToJournal = (outcome: string, refusal?: RefusedError['why']) =>
+    journal.append({
+      kind: 'command',
+      actor: user,
+      command: `${command}${pool === undefined ? '' : ` --pool ${pool}`}${force ? ' --force' : ''}`,
+      outcome,
+      reason,
+      tookMs: Math.round(clock.nowMs() - startedMs),
+      server,
+      why: refusal,
+    })
+  try {
+    if (force && reason === undefined)
+      throw new RefusedError('--force needs a reason: --reason "why"; nothing is changed')
+    const result = await run()
+    writeToJournal('done')
+    return result
+  } catch (failure) {
+    writeToJournal(messageOf(failure), failure instanceof RefusedError ? failure.why : undefined)
+    throw failure
+  }
+}

@@ -1,0 +1,52 @@
+import { expect, test } from 'vitest'
+import { silentLog, systemClock } from '../base/index.ts'
+import type { Engine, QueryAnswer } from '../serf/index.ts'
+import type { ServiceStatus } from '../supervisor/index.ts'
+import { LeavingServices } from './leaving-services.ts'
+import { encodePoolAnswer } from './queries.ts'
+
+const SERVICE = {
+  ...{ name: 'web', instance: { id: '1' }, endpoint: { pool: 'web', port: 3000 } },
+} as unknown as ServiceStatus
+
+/** Asks for a turn. @param answers the balancers that answer, and the member for which each waits */
+async function waitForTurn(...answers: Readonly<Record<string, string | undefined>>[]) {
+  const member = (name: string) => ({ name, status: 'alive', tags: { role: 'balancer' } })
+  const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
+  let asked = 0
+  async function* query(): AsyncIterable<QueryAnswer> {
+    for (const [from, awaits] of Object.entries(answers[asked++] ?? {})) {
+      const payload = encodePoolAnswer({
+        hasPool: true,
+        isInTraffic: true,
+        isDrained: false,
+        awaits,
+        ...none,
+      })
+      yield { kind: 'response', from, payload }
+    }
+  }
+  const serf = {
+    local: () => ({ name: 'web-1', ip: '10.0.0.5' }),
+    members: () => [member('lb-2'), member('lb-1')],
+    query: async () => query(),
+  } as unknown as Engine
+  const waited: string[] = []
+  const journal = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
+  const deps = { clock: systemClock, log: silentLog, serf, journal, drainsEndAtMs: () => undefined }
+  const leaving = new LeavingServices({ ...deps, tags: {} } as never)
+  await leaving.waitForTurn(SERVICE, new AbortController().signal)
+  return { asked, waited }
+}
+
+test('the first balancer decides who may stop, even if another one answers sooner', async () => {
+  const granted = { 'lb-1': undefined, 'lb-2': undefined }
+  const result = await waitForTurn({ 'lb-2': undefined }, { ...granted, 'lb-1': 'web-2' }, granted)
+  expect(result).toEqual({ asked: 3, waited: [expect.stringContaining('until web-2 takes traffic')] })
+})
+
+test('if the first balancer stays silent, the next one decides', async () => {
+  const onlySecond = { 'lb-2': undefined }
+  const result = await waitForTurn(onlySecond, onlySecond, onlySecond, onlySecond)
+  expect(result).toEqual({ asked: 4, waited: [] })
+})

@@ -1,0 +1,97 @@
+import type { TrafficReport } from '../api/index.ts'
+import { type Address, type Clock, formatAddress } from '../base/index.ts'
+import type { ServerStatistics } from '../haproxy/index.ts'
+import { memberOf, poolOf } from '../pool/index.ts'
+import type { Engine } from '../serf/index.ts'
+import { poolTag } from '../cluster/tags/endpoints.ts'
+import type { BalancerForDrains, PoolServer } from './balancer-drains.ts'
+import { encodePoolAnswer, type LastServerUse, type PoolRequest } from './queries.ts'
+import { type PoolNeighbour, Turns } from './turns.ts'
+
+const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
+/** Also pools whose requests do not wait give their last server this time for its open requests. */
+const PATIENCE_MS_MIN = 1_000
+
+/** Answers services that ask about their place in a pool of this balancer. */
+export class PoolAnswers {
+  readonly #balancer: BalancerForDrains
+  readonly #isAvailable: (server: PoolServer) => boolean
+  readonly #deps: { readonly clock: Clock; readonly serf: Engine }
+  readonly #turns = new Turns()
+  #isStopping = false
+
+  /** @param isAvailable false for a server that gets no new clients, or will not soon */
+  constructor(
+    balancer: BalancerForDrains,
+    isAvailable: (server: PoolServer) => boolean,
+    deps: { readonly clock: Clock; readonly serf: Engine },
+  ) {
+    this.#balancer = balancer
+    this.#isAvailable = isAvailable
+    this.#deps = deps
+  }
+
+  stopTurns(): void {
+    this.#isStopping = true
+  }
+
+  /** @throws MusterError if HAProxy does not answer */
+  async answer({ phase, pool, ip, port }: PoolRequest): Promise<Uint8Array> {
+    const found = this.#balancer.status().pools.find(({ name }) => name === pool)
+    const servers = (found?.servers ?? []).map(server => ({ ...server, pool }))
+    const server = servers.find(one => one.ip === ip && one.port === port)
+    const others = servers.filter(one => one !== server)
+    // Only somebody who has just replaced the service asks this. The failures were those of the old one.
+    if (phase === 'in' && server !== undefined) this.#balancer.endPause(pool, formatAddress(server))
+    if (phase === 'close') await this.#balancer.countRequests([formatAddress({ ip, port })], 'close')
+    const isDrained = server?.reason.code === 'drained'
+    const isLast =
+      phase === 'last' && server !== undefined && !isDrained && !others.some(this.#isAvailable)
+    return encodePoolAnswer({
+      failed: phase === 'in' || phase === 'last' ? await this.#balancer.countFailed(pool) : undefined,
+      last: isLast ? await this.#lastServerUse(server, found?.holdMs ?? 0) : undefined,
+      hasPool: found !== undefined && !this.#isStopping,
+      isInTraffic: server?.state === 'ready',
+      isDrained,
+      awaits: phase === 'turn' && server !== undefined ? this.#askForTurn(server, others) : undefined,
+      ...(phase === 'in' ? await this.#countTraffic(pool, { ip, port }) : NO_TRAFFIC),
+    })
+  }
+
+  async #lastServerUse(server: PoolServer, holdMs: number): Promise<LastServerUse> {
+    const [requests] = (await this.#balancer.countRequests([formatAddress(server)], 'ages')).values()
+    const patienceMs = Math.max(PATIENCE_MS_MIN, Math.floor(holdMs / 2))
+    const { sessions: open = 0, agesMs = [] } = requests ?? {}
+    return { patienceMs, open, long: agesMs.filter(ageMs => ageMs >= patienceMs).length }
+  }
+
+  #askForTurn(server: PoolServer, others: readonly PoolServer[]): string | undefined {
+    const { pool } = server
+    const present = others.filter(one => one.liveness === 'alive' || this.#isAvailable(one))
+    // These members run a service of the pool that is not ready.
+    const unready = this.#deps.serf
+      .members()
+      .filter(({ status, tags }) => status === 'alive' && tags[poolTag(pool)] === '')
+    const neighbours: PoolNeighbour[] = [
+      ...present.map(one => ({ member: memberOf(one), isInTraffic: this.#isAvailable(one) })),
+      ...unready.map(({ name }) => ({ member: name, isInTraffic: false })),
+    ]
+    const min = this.#balancer.minServers(pool)
+    return this.#turns.ask(pool, memberOf(server), neighbours, min, this.#deps.clock.nowMs())
+  }
+
+  async #countTraffic(pool: string, address: Address): Promise<TrafficReport> {
+    const all = await this.#balancer.serverStatistics()
+    const inPool = all.filter(({ backend }) => poolOf(backend) === pool)
+    const isOwn = (one: ServerStatistics) => one.address === formatAddress(address)
+    const sum = (servers: readonly ServerStatistics[], count: 'requests' | 'errors5xx') =>
+      servers.reduce((total, { traffic }) => total + traffic[count], 0)
+    const [own, others] = [inPool.filter(isOwn), inPool.filter(one => !isOwn(one))]
+    return {
+      requests: sum(own, 'requests'),
+      errors5xx: sum(own, 'errors5xx'),
+      otherRequests: sum(others, 'requests'),
+      otherErrors5xx: sum(others, 'errors5xx'),
+    }
+  }
+}

@@ -1,0 +1,43 @@
+import { RefusedError } from '../api/index.ts'
+import type { Engine } from '../serf/index.ts'
+import type { ServiceStatus } from '../supervisor/index.ts'
+import { balancersIn } from '../cluster/tags/balancers.ts'
+import { toSentence } from '../messages/to-sentence.ts'
+import { askAboutDrain, askAboutPool, findPoolBelowMinimum } from './queries.ts'
+
+/** Answers can be lost. */
+const TRIES = 3
+
+/**
+ * Checks that each pool keeps its `min_servers` without these instances of this host.
+ * @throws RefusedError, also if there are balancers and none answers
+ */
+export async function assertMayReject(
+  serf: Engine,
+  instances: readonly ServiceStatus[],
+): Promise<void> {
+  const { name: server, ip } = serf.local()
+  for (const { endpoint, instance } of instances) {
+    if (endpoint === undefined || balancersIn(serf).length === 0) continue
+    const { pool, port } = endpoint
+    const looks = await untilAnswered(() => askAboutDrain(serf, { op: 'look', server, pool }))
+    const reason = findPoolBelowMinimum(looks)
+    if (reason !== undefined) throw new RefusedError(toSentence(reason), reason)
+    // Of two last servers that are rejected at once, only one gets its turn.
+    const request = { phase: 'turn', pool, port, ip: instance?.ip ?? ip } as const
+    const turns = await untilAnswered(() => askAboutPool(serf, request))
+    const awaited = [...turns.values()].find(({ awaits }) => awaits !== undefined)?.awaits
+    if (awaited !== undefined)
+      throw new RefusedError(`pool ${pool} needs ${server} until ${awaited} takes traffic`)
+  }
+}
+
+async function untilAnswered<T extends ReadonlyMap<string, unknown>>(
+  ask: () => Promise<T>,
+): Promise<T> {
+  for (let tries = 0; tries < TRIES; tries++) {
+    const answers = await ask()
+    if (answers.size > 0) return answers
+  }
+  throw new RefusedError('no balancer tells whether enough servers would remain')
+}

@@ -1,0 +1,103 @@
+import { closeSync, openSync, readSync } from 'node:fs'
+import { type Line, splitLines, textOf } from '../line-splitter.ts'
+import { skipHole } from './log-holes.ts'
+import { LogTimes } from './log-times.ts'
+import { timesPath } from './log-tail.ts'
+
+export interface LogLine {
+  readonly atMs: number
+  readonly text: string
+  /** Positions in the log. They stay the same until the line is deleted, also for other agents. */
+  readonly begin: number
+  readonly end: number
+}
+
+const CHUNK_BYTES = 64 * 1024
+
+/** Reads the lines of a log that `LogTail` has reported. */
+export class LogReader implements Disposable {
+  readonly #fd: number
+  readonly #times: LogTimes
+  readonly #isShown: (text: string) => boolean
+  #chunk = Buffer.alloc(0)
+  #chunkOffset = 0
+
+  /**
+   * @param isShown chooses lines by their text
+   * @throws the system's error, for example if the log was just deleted
+   */
+  constructor(path: string, isShown: (text: string) => boolean) {
+    this.#isShown = isShown
+    this.#times = new LogTimes(timesPath(path), 'r')
+    this.#fd = openSync(path, 'r')
+  }
+
+  /** The position after the last line. */
+  get end(): number {
+    return Math.max(0, this.#times.end)
+  }
+
+  /** Returns the position of the first line since a time. */
+  since(atMs: number): number {
+    const index = this.#times.find(record => record.atMs < atMs)
+    return index === 0 ? 0 : this.#times.get(index - 1).offset
+  }
+
+  /** Reads the lines after a position. If the log has begun again meanwhile, reads all. */
+  *after(position: number): Generator<LogLine> {
+    const from = position > this.end ? 0 : position
+    const first = this.#times.find(({ offset }) => offset <= from)
+    yield* this.#fromRecord(first, from)
+  }
+
+  /** Returns the last lines, at most `count`. */
+  last(count: number): LogLine[] {
+    const total = this.#times.count
+    for (let records = 1; ; records *= 2) {
+      const lines = [...this.#fromRecord(total - records, 0)]
+      if (lines.length >= count || records >= total) return count === 0 ? [] : lines.slice(-count)
+    }
+  }
+
+  [Symbol.dispose](): void {
+    closeSync(this.#fd)
+    this.#times[Symbol.dispose]()
+  }
+
+  *#fromRecord(first: number, from: number): Generator<LogLine> {
+    for (let index = Math.max(1, first); index < this.#times.count; index++) {
+      const { offset: recordEnd, atMs } = this.#times.get(index)
+      let begin = Math.max(from, this.#times.get(index - 1).offset)
+      while (begin < recordEnd) {
+        if (this.#read(begin, 1)[0] === 0) begin = skipHole(this.#fd, begin, recordEnd)
+        if (begin === recordEnd) break
+        const lines = this.#linesBetween(begin, recordEnd)
+        if (lines.length === 0) return // somebody has truncated the file
+        for (const { text, bytes } of lines) {
+          const end = begin + bytes
+          const isDeleted = text.startsWith('\0') // the place of deleted lines reads as zeros
+          if (!isDeleted && this.#isShown(text)) yield { atMs, text, begin, end }
+          begin = end
+        }
+      }
+    }
+  }
+
+  #linesBetween(begin: number, end: number): readonly Line[] {
+    const bytes = this.#read(begin, Math.min(end - begin, CHUNK_BYTES))
+    const lines = splitLines(bytes)
+    if (lines.length > 0 || bytes.length === 0) return lines
+    return [{ text: textOf(bytes), bytes: bytes.length }] // a record can end without a newline
+  }
+
+  #read(offset: number, length: number): Buffer {
+    const begin = offset - this.#chunkOffset
+    if (begin < 0 || begin + length > this.#chunk.length) {
+      const chunk = Buffer.alloc(CHUNK_BYTES)
+      this.#chunk = chunk.subarray(0, readSync(this.#fd, chunk, 0, CHUNK_BYTES, offset))
+      this.#chunkOffset = offset
+      return this.#chunk.subarray(0, length)
+    }
+    return this.#chunk.subarray(begin, begin + length)
+  }
+}

@@ -1,0 +1,347 @@
+import { spawn } from 'node:child_process'
+import {
+  closeSync,
+  constants,
+  existsSync,
+  type FSWatcher,
+  fstatSync,
+  ftruncateSync,
+  openSync,
+  readFileSync,
+  readSync,
+  rmSync,
+  statfsSync,
+  watch,
+  writeSync,
+} from 'node:fs'
+import { type Clock, type Log, messageOf, type Timer } from '../../base/index.ts'
+import { LineSplitter } from '../line-splitter.ts'
+import { BLOCK_BYTES, skipHole } from './log-holes.ts'
+import { LogTimes } from './log-times.ts'
+
+/** After reading this many bytes, which takes 0.1 ms, the agent can do other work. */
+const READ_BYTES_MAX = 256 * 1024
+/** The same for lines, each of which goes into the agent's log. */
+const READ_LINES_MAX = 2_000
+/** At the end of a service, the agent reports this much at once. Then it skips to the last lines. */
+const FINISH = { linesMax: 100_000, bytesMax: 16 * 2 ** 20 }
+/** The file is watched and also polled, because inotify does not work on all file systems. */
+const POLL_MS = 250
+/** One to two steps of space are reserved after the end of the file. */
+const RESERVE_STEP_BYTES_MAX = 512 * 1024
+/** The file begins again at this length, deleted lines included. The limit of ext4 is 16 TiB. */
+const FILE_BYTES_MAX = 8 * 2 ** 40
+const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
+/** All logs are read with it, one after the other. */
+const BUFFER = Buffer.alloc(64 * 1024)
+const CANNOT_READ =
+  'cannot read the log of a service, or cannot write next to it; trying again. The service can still write'
+
+/**
+ * Reports the lines in the log file of a service, and records their times for `muster logs`. If
+ * the file becomes too large, deletes the oldest lines that were reported.
+ *
+ * The next agent continues after the last line with a time. If this agent is killed before it
+ * has saved the time, the next one reports some lines again, but loses no line.
+ *
+ * Lines are deleted by punching a hole, see fallocate(2). The file keeps its length, so all
+ * offsets stay valid. If the file system does not support holes, the file is rewritten when all
+ * lines are read. A line that the service writes just then can be lost.
+ *
+ * Some space after the end of the file is reserved, so that the service can write on a full disk. There,
+ * the oldest lines give their space to new ones (docs/decisions/0019).
+ */
+export class LogTail {
+  readonly #path: string
+  readonly #maxBytes: number
+  readonly #clock: Clock
+  readonly #log: Log
+  readonly #onLine: ((line: string) => void) | undefined
+  readonly #splitter = new LineSplitter()
+  readonly #fd: number
+  readonly #times: LogTimes
+  #readOffset: number
+  /** How far lines had been reported when the file's disk usage was last checked. */
+  #offsetAtLastCheck = 0
+  #lineCount = 0
+  #canPunch = true
+  /** True while `fallocate` runs. */
+  #isAllocating = false
+  #holeBytes = 0
+  #reservedEnd = 0
+  /** After a failure, the next reservation waits until the file is longer than this. */
+  #reserveAfter = -1
+  #isClosed = false
+  #hasFailed = false
+  #isFinishing = false
+  /** The last line was complete without a newline. */
+  #endsLine = false
+  #watcher: FSWatcher | undefined
+  #timer: Timer | undefined
+
+  /**
+   * @param maxBytes maximum disk usage
+   * @param onLine undefined: only records times and limits the size, for logs with very many lines
+   */
+  constructor(path: string, maxBytes: number, clock: Clock, log: Log, onLine?: (line: string) => void) {
+    this.#path = path
+    this.#maxBytes = maxBytes
+    this.#clock = clock
+    this.#log = log
+    this.#onLine = onLine
+    this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
+    this.#times = new LogTimes(timesPath(path), 'r+')
+    this.#readOffset = this.#times.count > 0 ? this.#times.end : readOldOffset(path)
+    if (onLine !== undefined) this.#watch()
+    this.#poll()
+  }
+
+  /** Reports the remaining lines, also if the last line has no newline. */
+  finish(): void {
+    if (this.#isClosed) return
+    this.#isFinishing = true
+    const { size } = fstatSync(this.#fd) // a child of the service may go on writing
+    const [linesMax, offsetMax] = [
+      this.#lineCount + FINISH.linesMax,
+      this.#readOffset + FINISH.bytesMax,
+    ]
+    // All at once, because the tail may be closed next.
+    while (this.#readAndFreeSpace() && this.#readOffset < size) {
+      const isFlood =
+        this.#onLine !== undefined && (this.#lineCount > linesMax || this.#readOffset > offsetMax)
+      if (isFlood && this.#readOffset < size - BUFFER.length) this.#skipTo(size - BUFFER.length)
+    }
+    this.#poll()
+  }
+
+  /** Stops reading. */
+  close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#watcher?.close()
+    this.#timer?.cancel()
+    closeSync(this.#fd)
+    this.#times[Symbol.dispose]()
+  }
+
+  #skipTo(offset: number): void {
+    const fields = { path: this.#path, bytes: offset - this.#readOffset }
+    this.#log.warn(
+      fields,
+      'a service has written too fast; the agent does not copy all lines, but muster logs has them',
+    )
+    this.#splitter.flush()
+    this.#readOffset = offset
+  }
+
+  #watch(): void {
+    try {
+      this.#watcher = watch(this.#path, { persistent: false }, () => this.#poll())
+      this.#watcher.on('error', failure => this.#logWatchError(failure))
+    } catch (failure) {
+      this.#logWatchError(failure)
+    }
+  }
+
+  #logWatchError(failure: unknown): void {
+    this.#log.warn(
+      { path: this.#path, error: messageOf(failure) },
+      'cannot watch the log file; polling it',
+    )
+  }
+
+  #poll(): void {
+    if (this.#isClosed) return
+    this.#timer?.cancel()
+    const hasMore = this.#readAndFreeSpace()
+    if (!this.#isClosed) this.#timer = this.#clock.after(hasMore ? 0 : POLL_MS, () => this.#poll())
+  }
+
+  /**
+   * Logs errors. Then the next poll tries again.
+   * @returns true if there is more to read now
+   */
+  #readAndFreeSpace(): boolean {
+    try {
+      const hasMore = this.#read()
+      if (!hasMore && this.#isFinishing) this.#flush()
+      if (this.#isClosed) return false // `onLine` called `close`
+      try {
+        this.#freeSpace()
+        this.#saveTime()
+      } finally {
+        this.#reserveSpace() // on a full disk, the other two fail
+      }
+      this.#hasFailed = false
+      return hasMore
+    } catch (failure) {
+      if (!this.#hasFailed) this.#log.warn({ path: this.#path, error: messageOf(failure) }, CANNOT_READ)
+      this.#hasFailed = true
+      return false
+    }
+  }
+
+  #flush(): void {
+    this.#isFinishing = false
+    for (const line of this.#splitter.flush()) this.#onLine?.(line)
+    this.#endsLine = true
+  }
+
+  #read(): boolean {
+    if (fstatSync(this.#fd).size < this.#readOffset) {
+      for (const line of this.#splitter.flush()) this.#onLine?.(line)
+      this.#readOffset = 0 // the file was truncated
+      this.#reservedEnd = this.#holeBytes = 0
+      this.#reserveAfter = -1
+    }
+    const limit = this.#readOffset + Math.min(READ_BYTES_MAX, this.#maxBytes / 8)
+    const linesMax = this.#lineCount + READ_LINES_MAX
+    while (this.#readOffset < limit && this.#lineCount < linesMax) {
+      const bytes = readSync(this.#fd, BUFFER, 0, BUFFER.length, this.#readOffset)
+      if (bytes === 0) return false
+      const dataOffset =
+        BUFFER[0] === 0 ? skipHole(this.#fd, this.#readOffset, fstatSync(this.#fd).size) : 0
+      if (dataOffset > this.#readOffset) {
+        this.#readOffset = dataOffset
+        continue
+      }
+      this.#readOffset += bytes
+      const chunk = BUFFER.subarray(0, bytes)
+      if (this.#onLine === undefined) this.#splitter.skip(chunk)
+      else
+        for (const line of this.#splitter.push(chunk)) {
+          this.#onLine(line)
+          this.#lineCount++
+        }
+      if (this.#isClosed) return false // `onLine` called `close`
+    }
+    return true
+  }
+
+  get #reportedOffset(): number {
+    return this.#readOffset - this.#splitter.pendingBytes
+  }
+
+  /** Records when the last lines were written. That can be long ago, if no agent was running. */
+  #saveTime(): void {
+    const offset = this.#reportedOffset
+    if (offset !== this.#times.end) this.#times.append(offset, fstatSync(this.#fd).mtimeMs)
+    if (this.#endsLine) this.#times.endLine()
+    this.#endsLine = false
+  }
+
+  #freeSpace(): void {
+    const offset = this.#reportedOffset
+    const isNearLastCheck = Math.abs(offset - this.#offsetAtLastCheck) < this.#maxBytes / 4
+    if (this.#isAllocating || isNearLastCheck) return
+    const { blocks, size } = fstatSync(this.#fd)
+    this.#offsetAtLastCheck = offset
+    const bytesOnDisk = blocks * 512 + this.#times.bytes // stat(2) counts 512-byte blocks
+    if (bytesOnDisk <= this.#maxBytes * 0.75) return // the next check is a quarter later
+    if (this.#canPunch && size < FILE_BYTES_MAX) return this.#deleteOlderHalf()
+    if (size !== offset) return // unread lines would be lost
+    if (size < FILE_BYTES_MAX) this.#rewriteNewest(size)
+    else ftruncateSync(this.#fd, 0)
+  }
+
+  /** Empties the file, and writes its newest lines again at their old place. */
+  #rewriteNewest(size: number): void {
+    const begin = this.#times.offsetFrom(size - Math.min(this.#maxBytes / 2, REWRITTEN_BYTES_MAX))
+    const newest = Buffer.alloc(size - begin)
+    readSync(this.#fd, newest, 0, newest.length, begin)
+    ftruncateSync(this.#fd, 0)
+    ftruncateSync(this.#fd, size)
+    this.#reservedEnd = 0
+    writeSync(this.#fd, newest, 0, newest.length, begin)
+    this.#times.removeBefore(begin)
+  }
+
+  #deleteOlderHalf(): void {
+    const middle = (Math.max(this.#times.begin, this.#holeBytes) + this.#times.end) / 2
+    const begin = this.#times.offsetFrom(middle)
+    this.#punchHole(begin)
+    this.#times.removeBefore(begin) // fails if the disk is full, so the hole comes first
+  }
+
+  #punchHole(end: number): void {
+    const bytes = wholeBlocks(end)
+    if (bytes <= this.#holeBytes) return
+    this.#holeBytes = bytes
+    this.#fallocate('--punch-hole', 0, bytes, hasSucceeded => {
+      this.#canPunch = hasSucceeded
+      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // so that the next poll checks again
+    })
+  }
+
+  #reserveSpace(): void {
+    const stepBytes = wholeBlocks(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
+    const end = this.#readOffset
+    // HAProxy, whose access log has no `onLine`, serves also if it cannot write.
+    if (this.#onLine === undefined || stepBytes === 0 || this.#isAllocating) return
+    if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
+    const begin = Math.max(this.#reservedEnd, wholeBlocks(end))
+    const wantedBytes = this.#reservedEnd === 0 ? 2 * stepBytes : stepBytes
+    // Other files may have taken some of the blocks that old lines have just given.
+    const freeBytes = this.#freeBytes()
+    const bytes = freeBytes < stepBytes / 8 ? wantedBytes : Math.min(wantedBytes, freeBytes)
+    this.#fallocate('--keep-size', begin, bytes, hasSucceeded => {
+      this.#reservedEnd = hasSucceeded ? begin + bytes : Math.max(begin, 1)
+      if (hasSucceeded) return
+      const isFull = this.#freeBytes() < 2 * wantedBytes
+      const oldest = Math.max(this.#holeBytes, wholeBlocks(this.#times.begin))
+      if (isFull && this.#canPunch) this.#punchHole(Math.min(oldest + stepBytes, this.#reportedOffset))
+      // If the disk is not full, the file system probably cannot reserve space.
+      if (!this.#isAllocating) this.#reserveAfter = isFull ? end : end + this.#maxBytes
+    })
+  }
+
+  /** Returns infinity if the file is gone. */
+  #freeBytes(): number {
+    try {
+      const { bavail, bsize } = statfsSync(this.#path)
+      return wholeBlocks(bavail * bsize)
+    } catch {
+      return Number.POSITIVE_INFINITY
+    }
+  }
+
+  #fallocate(
+    mode: string,
+    offset: number,
+    bytes: number,
+    onEnd: (hasSucceeded: boolean) => void,
+  ): void {
+    this.#isAllocating = true
+    const args = [mode, '--offset', String(offset), '--length', String(bytes), this.#path]
+    const child = spawn('fallocate', args, { stdio: 'ignore' })
+    child.on('error', () => undefined) // `close` follows
+    child.once('close', status => {
+      this.#isAllocating = false
+      if (this.#isClosed) return
+      onEnd(status === 0)
+      this.#poll()
+    })
+  }
+}
+
+function wholeBlocks(bytes: number): number {
+  return Math.floor(bytes / BLOCK_BYTES) * BLOCK_BYTES
+}
+
+/** Deletes a log and the files next to it. */
+export function deleteLog(path: string): void {
+  for (const each of [path, offsetPath(path), timesPath(path)]) rmSync(each, { force: true })
+}
+
+/** Earlier versions saved only the offset after the last reported line. */
+function readOldOffset(path: string): number {
+  return existsSync(offsetPath(path)) ? Number(readFileSync(offsetPath(path), 'latin1')) || 0 : 0
+}
+
+function offsetPath(path: string): string {
+  return `${path}.offset`
+}
+
+export function timesPath(path: string): string {
+  return `${path}.times`
+}

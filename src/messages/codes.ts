@@ -1,0 +1,212 @@
+/** Reasons, warnings and refusals as codes with fields. `table.ts` has each code's sentence. */
+import type { CertificateStatus } from '../acme/index.ts'
+import type { NotableVisitors, Problem } from '../haproxy/index.ts'
+import type { Reason } from '../pool/index.ts'
+import type { SerfWarning } from '../serf/index.ts'
+import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
+import type { AddressWarning } from '../cluster/joining/follow-address.ts'
+
+export type CodedMessage =
+  | Reason
+  | Rollout
+  | ServiceReason
+  | ReadyAdvice
+  | CheckLimit
+  | ReleaseEnd
+  | Warning
+  | PoolBelowMinimum
+  | NonNullable<CertificateMessage['also']>
+  /** An earlier agent started the service, or its configuration has changed or is gone. */
+  | { readonly code: 'service-adopted' | 'service-changed' | 'service-gone' }
+  /** The service is ready again after a recent crash. */
+  | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
+
+/** How far the replacement of a service is. */
+export type Rollout =
+  | Extract<Warning, { readonly code: 'turn-waits' }>
+  /** The outdated instance still runs, and waits for another service of this host. */
+  | { readonly code: 'rollout-waits' | 'rollout-stopping' }
+  /** The outdated instance has open requests. `long-requests`: it takes new ones, because it is the last server. */
+  | {
+      readonly code: 'rollout-draining' | 'rollout-long-requests'
+      readonly open: number
+      readonly atMostMs: number
+    }
+  /** The outdated instance still runs, because the image of the next one cannot be pulled. */
+  | { readonly code: 'rollout-no-image'; readonly problem: string }
+  /** An operator has drained the server before. */
+  | { readonly code: 'rollout-drained'; readonly member: string }
+  /** The pool is undefined if nothing sends requests to the service. */
+  | {
+      readonly code: 'rollout-done'
+      readonly pool?: string
+      /** The pool's requests that have failed since the drain began. */
+      readonly failed?: number | undefined
+      /** The old instance's requests that were still open at its stop signal. */
+      readonly unfinished?: number | undefined
+      readonly also?: CheckLimit | undefined
+    }
+  | {
+      readonly code: 'rollout-starting'
+      readonly problem: string | undefined
+      readonly also?: ReadyAdvice | undefined
+    }
+  /** These balancers do not send requests to the new instance yet. */
+  | { readonly code: 'rollout-entering'; readonly balancers: readonly string[] }
+  /** No balancer has the pool of the service. */
+  | { readonly code: 'rollout-no-pool'; readonly pool: string }
+
+/** Numbers of servers in a pool that would have too few after a drain. */
+export interface ServerCounts {
+  readonly pool: string
+  /** Servers in traffic now. */
+  readonly has: number
+  /** Servers that the drain would take out of traffic. */
+  readonly drained: number
+  readonly min: number
+}
+
+/** After a drain, only `left` servers would remain in a pool of `balancer`. */
+export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
+  readonly code: 'below-minimum'
+  readonly balancer: string
+  /** The same number as `drained`. Journals contain this name, so it must not change. */
+  readonly without: number
+  readonly left: number
+}
+
+/** Why HAProxy does not have the newest pools or configuration. */
+export interface BalancerProblem {
+  readonly code: 'template' | 'config-refused' | 'config-invalid' | 'disk' | 'balancer-problem'
+  readonly message: string
+}
+
+/** The state of a certificate. All codes except `certificate-valid` are warnings. */
+export interface CertificateMessage {
+  readonly code: `certificate-${'valid' | 'missing' | 'not-renewed' | 'expires' | 'expired' | 'unused'}`
+  /** The host name, or the path of the user's own file. */
+  readonly name: string
+  /** The end of the certificate, and the time of its renewal. In ISO 8601. */
+  readonly until?: string
+  readonly renewal?: string
+  readonly balancers: readonly string[]
+  readonly isPending?: boolean
+  readonly orderedBy?: string | undefined
+  /** Why there is no newer certificate. `certificate-own`: the user renews this file. */
+  readonly also:
+    | (CertificateStatus['problem'] & { readonly name: string })
+    | { readonly code: 'certificate-own' }
+    | undefined
+}
+
+export function isCertificateMessage(warning: Warning | undefined): warning is CertificateMessage {
+  return warning?.code.startsWith('certificate-') === true
+}
+
+/** A balancer does not take a site or a server that labels or tags of a member ask for. */
+export type GuestRefusal = { readonly member: string } & (
+  | ({ readonly container: string; readonly site: string } & (
+      | { readonly code: 'host-not-listed' | 'host-closed'; readonly host: string }
+      | { readonly code: 'site-taken'; readonly first: string; readonly firstMember: string }
+      | { readonly code: 'site-refused'; readonly problem: string }
+    ))
+  | {
+      readonly code: 'pool-closed' | 'server-is-frontend'
+      readonly server: string
+      readonly address: string
+      readonly pool: string
+    }
+  | { readonly code: 'member-unconfirmed'; readonly server: string; readonly address: string }
+)
+
+export function isGuestRefusal(warning: Warning | undefined): warning is GuestRefusal {
+  return warning !== undefined && 'member' in warning && ('site' in warning || 'server' in warning)
+}
+
+/** Why some requests of a pool have ended early. */
+export interface RequestCause {
+  readonly code:
+    | 'request-crashes'
+    | 'request-timed-out'
+    | 'upload-timed-out'
+    | 'answer-timed-out'
+    | 'answer-refused'
+    | 'request-abandoned'
+  readonly pool: string
+  /** For example `GET /export`. The most frequent is first. */
+  readonly requests: readonly string[]
+  /** The shortest duration of these requests. */
+  readonly tookMs: number
+}
+
+export type Warning =
+  | GuestRefusal
+  | SerfWarning
+  | AddressWarning
+  | CertificateMessage
+  /** Other balancers cannot ask this agent for its certificates. */
+  | { readonly code: 'certificates-without-key' }
+  /** This agent cannot ask these balancers for their certificates. */
+  | { readonly code: 'certificates-unshared'; readonly silent: readonly string[] }
+  /** The next agent on this host would have another key than the running one. */
+  | { readonly code: 'next-ring-key' | 'next-balancer-key' }
+  /** Serf's RPC is on TCP, and needs no key. */
+  | { readonly code: 'rpc-open'; readonly address: string }
+  /** Gossip is not encrypted, and other hosts can reach it. */
+  | { readonly code: 'no-ring-key'; readonly address: string }
+  /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
+  | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
+  /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
+  | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
+  /** `muster restart --everywhere` found that the service's version answers with errors. */
+  | { readonly code: 'service-rejected'; readonly service: string }
+  /** Services in `outdated` are replaced or stopped when those in `unready` are ready. */
+  | {
+      readonly code: 'change-waits'
+      readonly outdated: readonly string[]
+      readonly unready: readonly { readonly name: string; readonly reason: string | undefined }[]
+    }
+  /** Labels of a container that have no effect, or not the wanted one. */
+  | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
+  /** Containers ask for host names, and other balancers cannot ask this agent for them. */
+  | { readonly code: 'sites-without-key' }
+  /** The disk of `state_dir` has no space for services, and perhaps none for root. */
+  | { readonly code: 'disk-full'; readonly path: string }
+  /** The engine does not tell which containers run. */
+  | { readonly code: 'containers-unseen'; readonly problem: string }
+  /** Numbers of the last 10 s. */
+  | {
+      readonly code: 'requests-fail'
+      readonly pool: string
+      readonly failed: number
+      readonly cause?: RequestCause | undefined
+    }
+  | RequestCause
+  | ({ readonly code: 'connections-full' } & NonNullable<NotableVisitors['full']>)
+  /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */
+  | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }
+  /** All servers of the pool have reached their `maxconn`. */
+  | { readonly code: 'requests-queue'; readonly pool: string; readonly queued: number }
+  /** The site was busy with `rate` requests a second, and suddenly gets none. */
+  | { readonly code: 'no-requests'; readonly rate: number }
+  /** Another balancer sees more harm than this one. */
+  | { readonly code: 'other-balancer'; readonly balancer: string; readonly trouble: string }
+  | BalancerProblem
+  /** A rollback to this generation of the configuration is in force. */
+  | { readonly code: 'rolled-back'; readonly generation: number }
+
+const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
+  BALANCER_TEMPLATE: 'template',
+  BALANCER_CONFIG_REFUSED: 'config-refused',
+  BALANCER_CONFIG: 'config-invalid',
+  CONFIG_INVALID: 'config-invalid',
+  BALANCER_UNWRITTEN: 'disk',
+  ENOSPC: 'disk',
+  EROFS: 'disk',
+  EDQUOT: 'disk',
+  EACCES: 'disk',
+}
+
+export function toBalancerProblem({ code, message }: Problem): BalancerProblem {
+  return { code: PROBLEMS[code] ?? 'balancer-problem', message }
+}

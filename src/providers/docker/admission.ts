@@ -1,0 +1,265 @@
+/** Decides which sites and servers of labels a balancer takes (docs/decisions/0020). Pure. */
+import { groupBy } from '../../base/index.ts'
+import { balancer } from '../../haproxy/config/schema.ts'
+import type { BalancerSettings, FrontendSettings, PoolSettings } from '../../haproxy/index.ts'
+import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
+import type { GuestRefusal } from '../../messages/codes.ts'
+import { SITE_PREFIX } from './reading.ts'
+import { type Claim, ROUTES_MAX, siteKey } from './sites.ts'
+
+/** Labels have no other settings. A member could name files of the balancer, or use up its memory. */
+const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
+const NOT_OF_LABELS = 'its agent has sent names or settings that labels cannot have'
+const TOO_MANY = `labels can have ${ROUTES_MAX} routes, and the last ones are kept for hosts with few`
+/** From this number of routes, a member gets no more than are still free. */
+const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
+const CHECK_INTERVAL_MS_MIN = 100
+
+export interface Guests {
+  /** The balancer's own member. */
+  readonly self: string
+  readonly dashboardHost: string | undefined
+  /** The first claim comes first. */
+  readonly claims: readonly Claim[]
+  readonly formerHosts: readonly string[]
+  /** HAProxy's words about the claims that it refuses, by `claimKey`. */
+  readonly refusedByHaproxy: ReadonlyMap<string, string>
+}
+
+export interface Admission<T extends BalancerSettings = BalancerSettings> {
+  /** The balancer's settings, with the routes and pools of the admitted sites. */
+  readonly settings: T
+  /** The claims that have at least one route. */
+  readonly admitted: readonly Claim[]
+  /** The host names of these routes. */
+  readonly hosts: readonly string[]
+  readonly refusals: readonly GuestRefusal[]
+}
+
+interface Route {
+  readonly host: string
+  readonly path: string | null
+  /** Undefined: the frontend's own pool. */
+  readonly pool?: string
+}
+
+/** Adds the sites that the balancer's settings allow. The routes of `muster.yaml` come first. */
+export function admit<T extends BalancerSettings>(own: T, guests: Guests): Admission<T> {
+  const names = new HostNames(own, guests)
+  const owners = new Owners()
+  const served: Route[] = []
+  const unserved: Route[] = []
+  const pools = new Map<string, { readonly settings: PoolSettings; readonly key: string }>()
+  const admitted = new Set<Claim>()
+  const refusals: GuestRefusal[] = []
+  for (const [key, replicas] of groupBy(guests.claims, siteKey))
+    for (const claim of replicas) {
+      const { member, container, pool = '' } = claim
+      const { routes, settings } = complete(claim)
+      const isNameUsed = pool in own.pools || (pools.get(pool)?.key ?? key) !== key
+      const problem =
+        guests.refusedByHaproxy.get(claimKey(claim)) ??
+        (settings === undefined ? NOT_OF_LABELS : undefined) ??
+        (isNameUsed ? `another pool has the name ${pool}` : undefined) ??
+        (!pools.has(pool) && !owners.hasRoomFor(claim) ? TOO_MANY : undefined)
+      if (routes === undefined)
+        refusals.push({
+          code: 'site-refused',
+          member,
+          container,
+          site: 'its site',
+          problem: NOT_OF_LABELS,
+        })
+      for (const route of routes ?? []) {
+        const who = { member, container, site: keyOf(route) }
+        const code = names.refusalOf(route.host, member)
+        const first = owners.rivalOf(route, replicas)
+        if (code !== undefined) refusals.push({ code, ...who, host: route.host })
+        else if (first !== undefined && pool !== '')
+          refusals.push({
+            code: 'site-taken',
+            ...who,
+            first: first.container,
+            firstMember: first.member,
+          })
+        else if (problem === undefined && settings !== undefined && pool !== '') {
+          if (owners.add(route, claim)) served.push({ ...route, pool })
+          if (!pools.has(pool)) pools.set(pool, { settings, key })
+          admitted.add(claim)
+        } else {
+          if (problem !== undefined) refusals.push({ code: 'site-refused', ...who, problem })
+          if (first === undefined) unserved.push({ ...route, pool: NO_SITE_POOL })
+        }
+      }
+    }
+  const hosts = [...new Set(served.map(({ host }) => host))]
+  const known = [...hosts, ...guests.formerHosts, ...(own.labels.hosts ?? [])]
+  const blocked = known.filter(host => host !== '*' && names.refusalOf(host, guests.self) === undefined)
+  const routes = [
+    ...served,
+    ...unserved.slice(0, ROUTES_MAX),
+    ...blocked.map(host => ({ host, path: null, pool: NO_SITE_POOL })),
+  ]
+  const sitePools = [...pools].map(([name, { settings }]) => [name, settings] as const)
+  const settings = withSites(own, [...names.guardsFor(routes), ...routes], sitePools)
+  return { settings, admitted: [...admitted], hosts, refusals }
+}
+
+/** Changes with all that HAProxy could refuse. */
+export function claimKey(claim: Claim): string {
+  return JSON.stringify([claim.member, siteKey(claim), claim.settings])
+}
+
+/**
+ * Tells whether a server may be in its pool. A site's pool takes only servers of members whose claim is
+ * admitted. A pool of `muster.yaml` takes containers with labels only if it is open to them.
+ */
+export function isAdmitted(
+  server: WantedServer,
+  own: BalancerSettings,
+  { admitted }: Admission,
+): boolean {
+  const { pool, host, isLabeled } = server
+  if (pool in own.pools || !(pool.startsWith(SITE_PREFIX) || pool === NO_SITE_POOL))
+    return isLabeled !== true || own.labels.pools.includes(pool)
+  return admitted.some(claim => claim.pool === pool && claim.member === host)
+}
+
+/** The host names of `muster.yaml`: the balancer's own, and those for labels. */
+class HostNames {
+  readonly #own: readonly string[]
+  readonly #open: readonly string[] | null
+  readonly #self: string
+
+  constructor({ frontends, labels }: BalancerSettings, { self, dashboardHost }: Guests) {
+    const ofFrontend = ({ tls, routes }: FrontendSettings) => [
+      ...(tls?.hosts ?? []),
+      ...routes.flatMap(({ host }) => host),
+    ]
+    this.#own = Object.values(frontends)
+      .flatMap(ofFrontend)
+      .concat(dashboardHost ?? [])
+    this.#open = labels.hosts
+    this.#self = self
+  }
+
+  /** The most exact name that covers `host` decides. If both lists have it, it is open. */
+  refusalOf(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
+    const best = (names: readonly string[]) =>
+      Math.max(0, ...names.filter(name => covers(name, host)).map(exactness))
+    const open = best(this.#open ?? (member === this.#self ? ['*'] : []))
+    if (best(this.#own) > open) return 'host-closed'
+    return open === 0 ? 'host-not-listed' : undefined
+  }
+
+  /** Returns routes that keep the closed names away from a route such as `*.example.org`. */
+  guardsFor(routes: readonly Route[]): Route[] {
+    return this.#own
+      .filter(host => this.refusalOf(host, this.#self) === 'host-closed')
+      .filter(host => routes.some(route => covers(route.host, host)))
+      .map(host => ({ host, path: null }))
+  }
+}
+
+/** The claims that have got routes. */
+class Owners {
+  readonly #byRoute = new Map<string, Claim>()
+  readonly #byHost = new Map<string, Claim[]>()
+
+  /** @returns false if a replica has the route already */
+  add(route: Route, claim: Claim): boolean {
+    this.#byHost.set(route.host, [...(this.#byHost.get(route.host) ?? []), claim])
+    if (this.#byRoute.has(keyOf(route))) return false
+    this.#byRoute.set(keyOf(route), claim)
+    return true
+  }
+
+  hasRoomFor({ member, routes }: Claim): boolean {
+    const total = this.#byRoute.size + routes.length
+    if (total <= ROUTES_NEARLY_FULL) return true
+    const own = [...this.#byRoute.values()].filter(claim => claim.member === member).length
+    return own + routes.length <= ROUTES_MAX - total
+  }
+
+  /**
+   * Finds the earlier claim that keeps a route from these replicas. Other paths of a host name, and
+   * names below a wildcard, are only for the members that have it.
+   */
+  rivalOf(route: Route, replicas: readonly Claim[]): Claim | undefined {
+    const same = this.#byRoute.get(keyOf(route))
+    if (same !== undefined) return replicas.includes(same) ? undefined : same
+    const [, ofHost = []] =
+      [...this.#byHost]
+        .filter(([host]) => covers(host, route.host))
+        .sort(([a], [b]) => exactness(b) - exactness(a))[0] ?? []
+    return ofHost.some(owner => replicas.some(({ member }) => member === owner.member))
+      ? undefined
+      : ofHost[0]
+  }
+}
+
+function keyOf({ host, path }: Route): string {
+  return `${host}${path ?? ''}`
+}
+
+/** @param pattern a host name, `*.example.org`, or `*` */
+function covers(pattern: string, host: string): boolean {
+  return pattern.startsWith('*') ? host.endsWith(pattern.slice(1)) : pattern === host
+}
+
+/** Returns a higher number for a more exact pattern. */
+function exactness(pattern: string): number {
+  return pattern.startsWith('*') ? pattern.length : Number.MAX_SAFE_INTEGER
+}
+
+/** Checks a site with the schema of `muster.yaml`, and adds its defaults. Invalid parts are undefined. */
+function complete({ pool, routes, settings }: Claim) {
+  const parse = (given: object) =>
+    balancer.safeParse({
+      frontends: { site: { bind: ':80', routes: routes.map(route => ({ ...route, pool: 'site' })) } },
+      pools: { site: given },
+    })
+  const isOfLabels =
+    Object.keys(settings).every(key => SETTINGS_OF_LABELS.includes(key)) &&
+    (settings['server_tls'] as { ca?: unknown } | null | undefined)?.ca === undefined
+  const isNameValid = pool === undefined || /^site_[\w-]{1,43}$/.test(pool)
+  const parsed = isOfLabels && isNameValid ? parse(settings).data : undefined
+  const whole =
+    (parsed?.pools['site']?.check.interval ?? 0) >= CHECK_INTERVAL_MS_MIN ? parsed : undefined
+  const valid = (whole ?? parse({}).data)?.frontends['site']?.routes
+  return {
+    routes: valid?.map(({ host: [host = ''], path }): Route => ({ host, path })),
+    settings: whole?.pools['site'],
+  }
+}
+
+/** @param routes of several with the same host and path, the first one counts */
+function withSites<T extends BalancerSettings>(
+  own: T,
+  routes: readonly Route[],
+  sitePools: readonly (readonly [string, PoolSettings])[],
+): T {
+  if (routes.length === 0) return own
+  const sorted = [...new Map(routes.toReversed().map(route => [keyOf(route), route])).values()].sort(
+    (a, b) =>
+      exactness(b.host) - exactness(a.host) ||
+      (b.path ?? '').length - (a.path ?? '').length ||
+      (keyOf(a) < keyOf(b) ? -1 : 1),
+  )
+  const frontends = Object.entries(own.frontends).map(([name, frontend]) => {
+    const added = sorted.map(({ host, path, pool }) => {
+      return { host: [host], path, pool: pool ?? frontend.pool ?? NO_SITE_POOL }
+    })
+    return [
+      name,
+      frontend.mode === 'tcp' ? frontend : { ...frontend, routes: [...frontend.routes, ...added] },
+    ]
+  })
+  // Requests to this pool do not wait, because it never gets a server.
+  const noSite = balancer.parse({ pools: { none: { hold: { time: '0s' }, slots: 1 } } }).pools['none']
+  const added = Object.fromEntries(sitePools.toSorted(([a], [b]) => (a < b ? -1 : 1)))
+  const pools = Object.assign(Object.create(null), own.pools, added, {
+    [NO_SITE_POOL]: noSite,
+  }) as T['pools']
+  return { ...own, frontends: Object.fromEntries(frontends) as T['frontends'], pools }
+}

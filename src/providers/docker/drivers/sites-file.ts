@@ -1,0 +1,28 @@
+import { hasCode, JobQueue, readRegularFile, writeFileAtomic } from '../../../base/index.ts'
+
+const FILE_BYTES_MAX = 4 * 2 ** 20
+
+/** Keeps the sites that labels of containers ask for, so that the agent's next start does not remove them. */
+export class SitesFile {
+  readonly #path: string
+  readonly #writes = new JobQueue()
+
+  constructor(path: string) {
+    this.#path = path
+  }
+
+  /** Returns undefined if the file is missing. @throws the system's error, or a SyntaxError */
+  async read(): Promise<unknown> {
+    try {
+      return JSON.parse(await readRegularFile(this.#path, FILE_BYTES_MAX))
+    } catch (failure) {
+      if (hasCode(failure, 'ENOENT')) return undefined
+      throw failure
+    }
+  }
+
+  /** @throws the system's error. Then the file is unchanged */
+  write(value: unknown): Promise<void> {
+    return this.#writes.run(() => writeFileAtomic(this.#path, JSON.stringify(value)))
+  }
+}

@@ -1,0 +1,136 @@
+import type { NamedServer, WantedServer } from '../../pool/index.ts'
+import type { Log } from '../../base/index.ts'
+import type { BalancerSettings } from '../../haproxy/index.ts'
+import type { SerfMember } from '../../serf/index.ts'
+import { type Endpoint, isHostLocal, readEndpoints } from '../../cluster/tags/endpoints.ts'
+
+const WITHDRAWN_PER_MEMBER_MAX = 64
+/** Maximum number of invalid tags that are logged. */
+const LOGGED_MAX = 1024
+
+/**
+ * The default pool of Serf members with the tag `role=backend`, and the default port per pool.
+ */
+type SerfBackendDefaults = Pick<BalancerSettings, 'plain_pool' | 'pools'>
+
+/**
+ * Turns Serf's members into servers for the balancer. Stores each member's servers, because the
+ * balancer must also learn which servers are no longer announced.
+ */
+export class ServerView {
+  #settings: SerfBackendDefaults
+  readonly #ip: string
+  readonly #log: Log
+  /** Maps a member's name to its servers, by `keyOf`. Includes withdrawn servers. */
+  readonly #serversByMember = new Map<string, Map<string, WantedServer>>()
+  readonly #logged = new Set<string>()
+  #invalidTagCount = 0
+
+  /** @param ip this node's address. With a loopback address, all members are on this machine */
+  constructor(settings: SerfBackendDefaults, ip: string, log: Log) {
+    this.#settings = settings
+    this.#ip = ip
+    this.#log = log
+  }
+
+  configure(settings: SerfBackendDefaults): void {
+    this.#settings = settings
+  }
+
+  get invalidTagCount(): number {
+    return this.#invalidTagCount
+  }
+
+  /**
+   * Returns all servers that members announce or have withdrawn, with the state of their
+   * members. The servers of a reaped member are returned once more, then forgotten.
+   * @param unannounced servers of this host that only its own balancer reaches
+   */
+  serversOf(members: readonly SerfMember[], unannounced: readonly WantedServer[] = []): WantedServer[] {
+    const names = new Set(members.map(member => member.name))
+    const reaped = [...this.#serversByMember].filter(([name]) => !names.has(name))
+    const reapedServers = reaped.flatMap(([, servers]) =>
+      [...servers.values()].map(server => ({ ...server, liveness: 'reaped' as const })),
+    )
+    for (const [name] of reaped) this.#serversByMember.delete(name)
+    const serversOfMember = (member: SerfMember) => {
+      const others = unannounced.filter(({ host }) => host === member.name)
+      return this.#serversOfMember(member, [...this.#readTags(member), ...others])
+    }
+    return [...reapedServers, ...members.flatMap(serversOfMember)]
+  }
+
+  #serversOfMember(member: SerfMember, current: readonly WantedServer[]): WantedServer[] {
+    const announced = new Map(current.map(server => [keyOf(server), server]))
+    const before = this.#serversByMember.get(member.name)
+    const liveness = member.status === 'left' ? 'left' : 'withdrawn'
+    const withdrawn = [...(before ?? [])]
+      .filter(([key]) => !announced.has(key))
+      .map(([key, server]) => [key, { ...server, liveness } as const] as const)
+      .slice(-WITHDRAWN_PER_MEMBER_MAX)
+    const all = new Map<string, WantedServer>([...withdrawn, ...announced])
+    if (all.size > 0) this.#serversByMember.set(member.name, all)
+    return [...all.values()]
+  }
+
+  #readTags(member: SerfMember): WantedServer[] {
+    const { endpoints, refused } = readEndpoints(member.tags, this.#settings.plain_pool)
+    for (const reason of refused) this.#reportInvalid(member, reason)
+    if (endpoints.length === 0) return []
+    if (isHostLocal(member.ip) && !isHostLocal(this.#ip)) {
+      this.#reportInvalid(member, `other hosts cannot reach the address ${member.ip}`)
+      return []
+    }
+    return endpoints.map(endpoint => this.#toServer(member, endpoint, endpoints))
+  }
+
+  #toServer(member: SerfMember, endpoint: Endpoint, all: readonly Endpoint[]): WantedServer {
+    const usesPortOfPool = endpoint.state === 'plain' && member.tags['port'] === undefined
+    const port = usesPortOfPool
+      ? (this.#settings.pools[endpoint.pool]?.port ?? endpoint.port)
+      : endpoint.port
+    return {
+      pool: endpoint.pool,
+      name: serverName(member, { ...endpoint, port }, all),
+      host: member.name,
+      ip: member.ip,
+      port,
+      weight: endpoint.weight ?? 1,
+      state: member.status === 'leaving' ? 'draining' : endpoint.state,
+      liveness: livenessOf(member),
+      ...(endpoint.isLabeled && { isLabeled: true }),
+    }
+  }
+
+  #reportInvalid(member: SerfMember, reason: string): void {
+    this.#invalidTagCount++
+    const key = JSON.stringify([member.name, reason])
+    if (this.#logged.has(key) || this.#logged.size >= LOGGED_MAX) return
+    this.#logged.add(key)
+    this.#log.warn({ member: member.name, reason }, 'ignoring an invalid tag of a member')
+  }
+}
+
+/** A member that is leaving still counts as alive. */
+export function livenessOf({ status }: SerfMember): 'alive' | 'left' | 'failed' {
+  return status === 'left' || status === 'failed' ? status : 'alive'
+}
+
+function keyOf(server: WantedServer): string {
+  return `${server.pool} ${server.ip} ${server.port}`
+}
+
+/** Returns the servers that members announce. */
+export function namedServers(members: readonly SerfMember[]): NamedServer[] {
+  return members.flatMap(member => {
+    // 'web' is the usual `plain_pool`. Only balancers have this setting.
+    const { endpoints } = readEndpoints(member.tags, 'web')
+    const nameOf = (endpoint: Endpoint) => serverName(member, endpoint, endpoints)
+    return endpoints.map(endpoint => ({ ...endpoint, name: nameOf(endpoint), ip: member.ip }))
+  })
+}
+
+/** Returns the member's name, with the port if the member has several servers in the pool. */
+function serverName(member: SerfMember, { pool, port }: Endpoint, all: readonly Endpoint[]): string {
+  return all.filter(other => other.pool === pool).length === 1 ? member.name : `${member.name}:${port}`
+}
