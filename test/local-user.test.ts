@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { eventually } from '../lab/tier/parts.ts'
 import { Tier, untilReady } from '../lab/tier/tier.ts'
-import { defaultRunDir } from '../src/cli/serf/standard-dirs.ts'
+import { defaultRunDir } from '../src/cli/options/standard-dirs.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 

@@ -1,5 +1,5 @@
 import type { LoadStats, ActStats } from '../load/index.ts'
-import { formatTable } from '../../src/cli/table.ts'
+import { formatTable } from '../../src/cli/output/table.ts'
 import type { DemoOptions } from './options.ts'
 
 /** The result of one act. */

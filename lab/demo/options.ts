@@ -1,8 +1,8 @@
 import { parseArgs } from 'node:util'
 import { messageOf } from '../../src/base/index.ts'
-import { type Format, parseFormat } from '../../src/cli/output.ts'
-import { UsageError } from '../../src/cli/usage-error.ts'
-import { toInteger } from '../../src/cli/to-integer.ts'
+import { type Format, parseFormat } from '../../src/cli/output/output.ts'
+import { UsageError } from '../../src/cli/output/usage-error.ts'
+import { toInteger } from '../../src/cli/options/to-integer.ts'
 
 const ENGINES = ['muster', 'serf'] as const
 const TEMPLATES = ['slots', 'named', 'classic'] as const

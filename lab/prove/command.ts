@@ -2,8 +2,8 @@
  * `muster prove`: sends requests while something else runs, and reports the result of each
  * request.
  */
-import { EXIT } from '../../src/cli/exit.ts'
-import { print, printMessage } from '../../src/cli/output.ts'
+import { EXIT } from '../../src/cli/output/exit.ts'
+import { print, printMessage } from '../../src/cli/output/output.ts'
 import { HELP, readProve, SOCKET_VARIABLE } from './options.ts'
 
 /** @returns the exit code */

@@ -1,9 +1,9 @@
 import { parseArgs } from 'node:util'
 import { messageOf, parseDuration } from '../../src/base/index.ts'
 import { type Kind, KINDS } from '../load/index.ts'
-import { type Format, parseFormat } from '../../src/cli/output.ts'
-import { UsageError } from '../../src/cli/usage-error.ts'
-import { toInteger } from '../../src/cli/to-integer.ts'
+import { type Format, parseFormat } from '../../src/cli/output/output.ts'
+import { UsageError } from '../../src/cli/output/usage-error.ts'
+import { toInteger } from '../../src/cli/options/to-integer.ts'
 
 export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
 export type ScenarioName = (typeof SCENARIOS)[number]

@@ -7,8 +7,8 @@ import {
   type LoadStats,
   type ProcessLag,
 } from '../load/index.ts'
-import { print, printJson, printMessage, type Format } from '../../src/cli/output.ts'
-import { formatTable, printable } from '../../src/cli/table.ts'
+import { print, printJson, printMessage, type Format } from '../../src/cli/output/output.ts'
+import { formatTable, printable } from '../../src/cli/output/table.ts'
 
 /** The result of one act of a scenario. */
 export interface ActResult {

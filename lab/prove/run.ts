@@ -16,7 +16,7 @@ import {
   lagWarning,
   startLoad,
 } from '../load/index.ts'
-import { EXIT } from '../../src/cli/exit.ts'
+import { EXIT } from '../../src/cli/output/exit.ts'
 import { listenForMarks } from './marks.ts'
 import { type RunOptions, SOCKET_VARIABLE } from './options.ts'
 import { type Findings, present, showProgress } from './report.ts'

@@ -1,4 +1,4 @@
-import { printMessage } from '../../src/cli/output.ts'
+import { printMessage } from '../../src/cli/output/output.ts'
 
 const CELLS = 30
 /**

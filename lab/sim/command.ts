@@ -2,8 +2,8 @@
  * `muster sim`: runs clusters of the real cores in virtual time. Each kind of run loads its own
  * modules when it starts.
  */
-import { EXIT } from '../../src/cli/exit.ts'
-import { print } from '../../src/cli/output.ts'
+import { EXIT } from '../../src/cli/output/exit.ts'
+import { print } from '../../src/cli/output/output.ts'
 import { HELP, readCommand } from './options.ts'
 import { WORKER_FLAG } from './worker-flag.ts'
 

@@ -1,5 +1,5 @@
 import { CONFIGURATIONS, percentile, sum } from '../simulator/index.ts'
-import { formatTable } from '../../src/cli/table.ts'
+import { formatTable } from '../../src/cli/output/table.ts'
 import type { CellResult } from './lifeguard-cell.ts'
 import { type Plot, shortest } from './plot.ts'
 import { plotText } from './plot-text.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { UsageError } from '../../src/cli/usage-error.ts'
+import { UsageError } from '../../src/cli/output/usage-error.ts'
 import { readCommand, replayOf } from './options.ts'
 
 test('without flags a few clusters of 100 run on every core', () => {

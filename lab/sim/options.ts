@@ -2,8 +2,8 @@ import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
 import { messageOf } from '../../src/base/index.ts'
 import type { Core, Swarm } from '../simulator/index.ts'
-import { UsageError } from '../../src/cli/usage-error.ts'
-import { toInteger } from '../../src/cli/to-integer.ts'
+import { UsageError } from '../../src/cli/output/usage-error.ts'
+import { toInteger } from '../../src/cli/options/to-integer.ts'
 import type { Flags } from './scenario-source.ts'
 
 /** Options of the swarm: rings with joins, crashes, partitions and more, in random order. */

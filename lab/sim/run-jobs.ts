@@ -1,6 +1,6 @@
 import { systemClock } from '../../src/base/index.ts'
-import { EXIT } from '../../src/cli/exit.ts'
-import { printMessage } from '../../src/cli/output.ts'
+import { EXIT } from '../../src/cli/output/exit.ts'
+import { printMessage } from '../../src/cli/output/output.ts'
 import { Bar } from './bar.ts'
 import type { Job, Results, Step } from './jobs.ts'
 import { Pool } from './pool.ts'

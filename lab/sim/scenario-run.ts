@@ -1,6 +1,6 @@
 import { closeSync, openSync, readSync } from 'node:fs'
 import { messageOf } from '../../src/base/index.ts'
-import { UsageError } from '../../src/cli/usage-error.ts'
+import { UsageError } from '../../src/cli/output/usage-error.ts'
 import type { Command } from './options.ts'
 import { runJobs } from './run-jobs.ts'
 import { plotsOf, scenarioText } from './scenario-text.ts'

@@ -1,6 +1,6 @@
 import { systemClock, systemRandom } from '../../src/base/index.ts'
 import { type Swarm, swarm } from '../simulator/index.ts'
-import { EXIT } from '../../src/cli/exit.ts'
+import { EXIT } from '../../src/cli/output/exit.ts'
 import { type Options, replayOf } from './options.ts'
 import { Pool } from './pool.ts'
 import { Progress } from './progress.ts'

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander'
-import { parseFormat } from './output.ts'
+import { parseFormat } from './output/output.ts'
 
 export interface AgentCommand {
   /** Name and arguments, for example `event <name> [payload]`. */
@@ -54,7 +54,7 @@ export function addCommand(muster: Command, spec: AgentCommand): void {
   command.action(async () => {
     // If no agent answers, `run` throws the error.
     if (spec.connection === 'api')
-      await (await import('./wait-for-agent.ts')).waitForAgent(command.opts())
+      await (await import('./client/wait-for-agent.ts')).waitForAgent(command.opts())
     await spec.run(command.opts(), command.args)
   })
 }

@@ -1,6 +1,6 @@
 import { type AgentCommand, listOption, option } from './add-command.ts'
-import type { DrainOptions } from './drain.ts'
-import type { RestartOptions } from './restart.ts'
+import type { DrainOptions } from './commands/drain.ts'
+import type { RestartOptions } from './commands/restart.ts'
 
 const DIFF_OPTION = option('--diff', "also show how HAProxy's file changes, like diff -u")
 const TIME_EXAMPLES = '10m (ago), 12:03:07 (today), yesterday, 2026-11-21T12:03:07'
@@ -62,7 +62,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
       "muster init --run 'node app.js' --dir /srv/app --join 10.0.0.1 --key-file ring.key",
     ],
     connection: 'none',
-    run: async options => (await import('./init.ts')).runInit(options),
+    run: async options => (await import('./commands/init.ts')).runInit(options),
   },
   {
     usage: 'status',
@@ -70,7 +70,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     options: [],
     examples: ['muster status -o json'],
     connection: 'api',
-    run: async options => (await import('./status.ts')).runStatus(options),
+    run: async options => (await import('./commands/status.ts')).runStatus(options),
   },
   {
     usage: 'dashboard',
@@ -83,7 +83,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     ],
     examples: ['muster dashboard', 'muster dashboard --revoke anna'],
     connection: 'api',
-    run: async options => (await import('./dashboard.ts')).runDashboard(options),
+    run: async options => (await import('./commands/dashboard.ts')).runDashboard(options),
   },
   {
     usage: 'top',
@@ -92,7 +92,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     notes: 'q or Ctrl-C ends it. Without a terminal, it prints once.',
     examples: ['muster top'],
     connection: 'api',
-    run: async options => (await import('./top.ts')).runTop(options),
+    run: async options => (await import('./commands/top.ts')).runTop(options),
   },
   {
     usage: 'drain [server]',
@@ -115,7 +115,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     ],
     connection: 'api',
     run: async (options, [server]) =>
-      (await import('./drain.ts')).runDrain(options as DrainOptions, server),
+      (await import('./commands/drain.ts')).runDrain(options as DrainOptions, server),
   },
   {
     usage: 'restart <service>',
@@ -141,7 +141,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     ],
     connection: 'api',
     run: async (options, [service = '']) =>
-      (await import('./restart.ts')).runRestart(options as RestartOptions, service),
+      (await import('./commands/restart.ts')).runRestart(options as RestartOptions, service),
   },
   {
     usage: 'doctor',
@@ -149,7 +149,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     options: [],
     examples: ['muster doctor'],
     connection: 'api',
-    run: async options => (await import('./doctor.ts')).runDoctor(options),
+    run: async options => (await import('./commands/doctor.ts')).runDoctor(options),
   },
   {
     usage: 'handover',
@@ -158,7 +158,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     options: [],
     examples: ['muster handover && muster agent'],
     connection: 'api',
-    run: async options => (await import('./handover.ts')).runHandover(options),
+    run: async options => (await import('./commands/handover.ts')).runHandover(options),
   },
   {
     usage: 'history [name]',
@@ -173,7 +173,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     notes: 'With a name, only records about this member, server, pool, service or address.',
     examples: ['muster history --at 12:03:07', 'muster history web-2 --since 10m'],
     connection: 'api',
-    run: async (options, [name]) => (await import('./history.ts')).runHistory(name, options),
+    run: async (options, [name]) => (await import('./commands/history.ts')).runHistory(name, options),
   },
   {
     usage: 'logs [service]',
@@ -192,7 +192,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
       'On a balancer, the service `access` is its access log: one line for each HTTP request.',
     examples: ['muster logs web -f', 'muster logs web --everywhere --since 10m', 'muster logs access'],
     connection: 'api',
-    run: async (options, [service]) => (await import('./logs.ts')).runLogs(service, options),
+    run: async (options, [service]) => (await import('./commands/logs.ts')).runLogs(service, options),
   },
   {
     usage: 'why [name]',
@@ -205,7 +205,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
       '1: something is wrong, or the name is unknown.',
     examples: ['muster why web-2', 'muster why 10.0.0.7:3000'],
     connection: 'api',
-    run: async (options, [name]) => (await import('./why.ts')).runWhy(name, options),
+    run: async (options, [name]) => (await import('./commands/why.ts')).runWhy(name, options),
   },
   {
     usage: 'import <files...>',
@@ -226,7 +226,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
       'muster import /etc/systemd/system/shop.service --join 10.0.0.1 --key-file ring.key --pool web',
     ],
     connection: 'none',
-    run: async (options, files) => (await import('./import.ts')).runImport(files, options),
+    run: async (options, files) => (await import('./commands/import.ts')).runImport(files, options),
   },
   {
     usage: 'plan',
@@ -240,7 +240,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
       '6: something would change (only with --detailed-exitcode).',
     examples: ['muster plan --diff'],
     connection: 'api',
-    run: async options => (await import('./plan.ts')).runPlan(options),
+    run: async options => (await import('./commands/plan.ts')).runPlan(options),
   },
   {
     usage: 'apply',
@@ -255,7 +255,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     ],
     examples: ['muster plan', 'muster apply --plan 3f9c2a7d01be'],
     connection: 'api',
-    run: async options => (await import('./plan.ts')).runApply(options),
+    run: async options => (await import('./commands/plan.ts')).runApply(options),
   },
   {
     usage: 'rollback [generation]',
@@ -268,7 +268,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     notes: 'The generation is the number of an earlier configuration. The default is the previous one.',
     examples: ['muster rollback --list', 'muster rollback 7'],
     connection: 'api',
-    run: async (options, [generation]) => (await import('./plan.ts')).runRollback(options, generation),
+    run: async (options, [generation]) => (await import('./commands/plan.ts')).runRollback(options, generation),
   },
   {
     usage: 'template [name]',
@@ -280,6 +280,6 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     notes: 'The name is slots (default) or named. Needs no running agent.',
     examples: ['muster template > haproxy.hbs', 'muster template --data -f muster.yaml'],
     connection: 'none',
-    run: async (options, [name]) => (await import('./template.ts')).runTemplate(options, name),
+    run: async (options, [name]) => (await import('./commands/template.ts')).runTemplate(options, name),
   },
 ]

@@ -1,5 +1,5 @@
 import { type AgentCommand, listOption, option } from './add-command.ts'
-import { parseFormat } from './output.ts'
+import { parseFormat } from './output/output.ts'
 
 const FORMAT = option('--format <FORMAT>', "the same as -o; Serf's name for it").argParser(parseFormat)
 
@@ -19,7 +19,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     ],
     examples: ['muster members --status alive --tag role=backend -o json'],
     connection: 'rpc',
-    run: async options => (await import('./members.ts')).runMembers(options),
+    run: async options => (await import('./commands/members.ts')).runMembers(options),
   },
   {
     usage: 'join <address...>',
@@ -27,7 +27,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     options: [option('--replay', 'also receive old user events')],
     examples: ['muster join 10.0.0.2 10.0.0.3:7946'],
     connection: 'rpc',
-    run: async (options, args) => (await import('./join.ts')).runJoin(options, args),
+    run: async (options, args) => (await import('./commands/join.ts')).runJoin(options, args),
   },
   {
     usage: 'leave',
@@ -39,7 +39,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     notes: 'Exit status 4: the agent stays, because a pool would have too few servers or no balancer.',
     examples: ['muster leave --force --reason "the rack is moved"'],
     connection: 'rpc',
-    run: async options => (await import('./leave.ts')).runLeave(options),
+    run: async options => (await import('./commands/leave.ts')).runLeave(options),
   },
   {
     usage: 'force-leave <node>',
@@ -48,7 +48,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     examples: ['muster force-leave --prune web-7'],
     connection: 'rpc',
     run: async (options, [node = '']) =>
-      (await import('./force-leave.ts')).runForceLeave(options, node),
+      (await import('./commands/force-leave.ts')).runForceLeave(options, node),
   },
   {
     usage: 'event <name> [payload]',
@@ -59,7 +59,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     examples: ['muster event --coalesce=false deploy v42'],
     connection: 'rpc',
     run: async (options, [name = '', payload]) =>
-      (await import('./event.ts')).runEvent(options, name, payload),
+      (await import('./commands/event.ts')).runEvent(options, name, payload),
   },
   {
     usage: 'query <name> [payload]',
@@ -78,7 +78,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     examples: ['muster query --timeout 2s --tag role=backend load -o json'],
     connection: 'rpc',
     run: async (options, [name = '', payload]) =>
-      (await import('./query.ts')).runQuery(options, name, payload),
+      (await import('./commands/query.ts')).runQuery(options, name, payload),
   },
   {
     usage: 'monitor',
@@ -90,7 +90,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     ],
     examples: ['muster monitor --since 1763714087123000'],
     connection: 'rpc',
-    run: async options => (await import('./monitor.ts')).runMonitor(options),
+    run: async options => (await import('./commands/monitor.ts')).runMonitor(options),
   },
   {
     usage: 'tags',
@@ -101,7 +101,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     ],
     examples: ['muster tags --set release=42 --delete canary'],
     connection: 'rpc',
-    run: async options => (await import('./tags.ts')).runTags(options),
+    run: async options => (await import('./commands/tags.ts')).runTags(options),
   },
   {
     usage: 'keys',
@@ -118,7 +118,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
       '--rotate does not lock out a thief, who would get the new key, too: see docs/keys.md.',
     examples: ['muster keys --rotate', 'muster keys --install - <new.key'],
     connection: 'rpc',
-    run: async options => (await import('./keys.ts')).runKeys(options),
+    run: async options => (await import('./commands/keys.ts')).runKeys(options),
   },
   {
     usage: 'keygen',
@@ -126,7 +126,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     options: [],
     examples: ['(umask 077; muster keygen >ring.key)'],
     connection: 'none',
-    run: async options => (await import('./keygen.ts')).runKeygen(options),
+    run: async options => (await import('./commands/keygen.ts')).runKeygen(options),
   },
   {
     usage: 'info',
@@ -134,7 +134,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     options: [FORMAT],
     examples: ['muster info -o json'],
     connection: 'rpc',
-    run: async options => (await import('./info.ts')).runInfo(options),
+    run: async options => (await import('./commands/info.ts')).runInfo(options),
   },
   {
     usage: 'rtt <node> [other]',
@@ -142,7 +142,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     options: [],
     examples: ['muster rtt web-1 web-2'],
     connection: 'rpc',
-    run: async (options, args) => (await import('./rtt.ts')).runRtt(options, args),
+    run: async (options, args) => (await import('./commands/rtt.ts')).runRtt(options, args),
   },
   {
     usage: 'reachability',
@@ -150,6 +150,6 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
     options: [option('--verbose', 'also name the members that answer')],
     examples: ['muster reachability --verbose'],
     connection: 'rpc',
-    run: async options => (await import('./reachability.ts')).runReachability(options),
+    run: async options => (await import('./commands/reachability.ts')).runReachability(options),
   },
 ]

@@ -1,4 +1,4 @@
-import type { LabOptions } from './completion.ts'
+import type { LabOptions } from './commands/completion.ts'
 
 // Dynamic, because test/architecture.test.ts allows no static imports of `lab/` in `src/`.
 const demo = await import('../../lab/demo/options.ts')

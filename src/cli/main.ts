@@ -1,7 +1,7 @@
 import { basename } from 'node:path'
 import { CommanderError } from 'commander'
-import { checkCommand, withTwoDashes } from './arguments.ts'
-import { EXIT, fail } from './exit.ts'
+import { checkCommand, withTwoDashes } from './options/arguments.ts'
+import { EXIT, fail } from './output/exit.ts'
 import { program } from './program.ts'
 
 /** The commands in `lab/`. They parse their own options. */
@@ -47,6 +47,6 @@ try {
   } else {
     fail(error)
     if (process.exitCode === EXIT.unreachable)
-      await (await import('./wait-for-agent.ts')).printStartAdvice(error)
+      await (await import('./client/wait-for-agent.ts')).printStartAdvice(error)
   }
 }

@@ -5,13 +5,13 @@ import { SETTINGS } from '../config/settings.ts'
 import { isMainOfContainer, VERSION } from '../base/index.ts'
 import { addCommand, type AgentCommand } from './add-command.ts'
 import { API_COMMANDS } from './api-commands.ts'
-import { completionScript, SHELLS, type Shell } from './completion.ts'
-import { exitOnOutputError, formatOf, print, printJson } from './output.ts'
+import { completionScript, SHELLS, type Shell } from './commands/completion.ts'
+import { exitOnOutputError, formatOf, print, printJson } from './output/output.ts'
 import { CLUSTER_COMMANDS } from './cluster-commands.ts'
-import { dirsForContainer } from './serf/standard-dirs.ts'
-import { printable } from './table.ts'
-import { toInteger } from './to-integer.ts'
-import { UsageError } from './usage-error.ts'
+import { dirsForContainer } from './options/standard-dirs.ts'
+import { printable } from './output/table.ts'
+import { toInteger } from './options/to-integer.ts'
+import { UsageError } from './output/usage-error.ts'
 
 /** Commands that `main.ts` runs without Commander. Listed for the help and the completion. */
 const HELP_ONLY = {
@@ -103,7 +103,7 @@ Example:
     if (name === 'up' && usesDefaultFile && existsSync('muster.yaml'))
       files.push({ kind: 'file', path: 'muster.yaml' })
     const notificationFd = toInteger('notification-fd', options.notificationFd, 3, 15)
-    const { runAgent } = await import('./agent.ts')
+    const { runAgent } = await import('./commands/agent.ts')
     const dirs = isMainOfContainer() ? dirsForContainer() : undefined
     process.exitCode = await runAgent({
       files,

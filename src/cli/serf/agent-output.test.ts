@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { DelayedLog } from './agent-output.ts'
-import { standardDirs } from './standard-dirs.ts'
+import { standardDirs } from '../options/standard-dirs.ts'
 
 test('serf agent prints the log with four spaces in front, after it has started', () => {
   const printed: string[] = []

@@ -5,7 +5,7 @@ import { DelayedLog, printRunning } from './agent-output.ts'
 import { DEFAULT_RPC_ADDRESS } from './connect.ts'
 import { type Console, printError, printLine, type SerfCommand } from './console.ts'
 import { type FlagSpec, type GivenFlag, parseFlags } from './go-flags.ts'
-import { standardDirs } from './standard-dirs.ts'
+import { standardDirs } from '../options/standard-dirs.ts'
 import { HELP } from './texts.ts'
 
 /** The options of `serf agent` in Serf 0.10. */

@@ -4,7 +4,7 @@ import { rpcSocketOf } from '../../api/index.ts'
 import { formatAddress, messageOf } from '../../base/index.ts'
 import { connectRpc, type RpcClient, RpcUnreachableError } from '../../serf/index.ts'
 import { type Console, printError } from './console.ts'
-import { defaultSocket } from './standard-dirs.ts'
+import { defaultSocket } from '../options/standard-dirs.ts'
 
 interface RpcFlags {
   readonly 'rpc-addr'?: string

@@ -1,0 +1,38 @@
+import { apiRequest, type CertificateReport } from '../../api/index.ts'
+import { sleep, systemClock } from '../../base/index.ts'
+import { printMessage } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+
+const POLL_MS = 300
+const WAIT_MS_MAX = 90_000
+/** If the next order begins within this time, the command waits for it. */
+const RETRY_MS_MAX = 10_000
+
+/**
+ * Waits for the certificates that are missing or due, and prints the outcome.
+ * @returns false if one has not come. Its balancer keeps trying
+ */
+export async function waitForCertificates(socket: string): Promise<boolean> {
+  const read = async () => (await apiRequest(socket, 'GET /v1/status')).balancer?.certificates ?? []
+  let awaited = (await read()).filter(({ isPending }) => isPending)
+  const names = awaited.map(({ name }) => name)
+  if (names.length === 0) return true
+  printMessage(printable(`waiting for the certificate of ${names.join(', ')}`))
+  const deadlineMs = systemClock.nowMs() + WAIT_MS_MAX
+  while (awaited.some(isExpectedSoon) && systemClock.nowMs() < deadlineMs) {
+    await sleep(systemClock, POLL_MS)
+    awaited = (await read()).filter(({ name }) => names.includes(name))
+  }
+  for (const { reason } of awaited) printMessage(printable(reason))
+  const areValid = awaited.every(({ why, isPending }) => why.code === 'certificate-valid' && !isPending)
+  if (!areValid)
+    printMessage(
+      'the configuration is in force, and Muster keeps trying; muster status shows the result',
+    )
+  return areValid
+}
+
+function isExpectedSoon({ isPending, why: { also: problem } }: CertificateReport): boolean {
+  if (!isPending) return false
+  return problem === undefined || (problem.retryInMs ?? Number.POSITIVE_INFINITY) < RETRY_MS_MAX
+}

@@ -1,0 +1,93 @@
+import { AgentUnreachableError, ApiResponseError } from '../../api/index.ts'
+import type { DrainList, DrainReport } from '../../api/index.ts'
+import { joinNames, progressText } from '../output/drain-text.ts'
+import { EXIT } from '../output/exit.ts'
+import { printable } from '../output/table.ts'
+
+const POLL_MS = 2_000
+/** The first pause is short, because most drains are complete almost at once. */
+const FIRST_POLL_MS = 250
+/** The HTTP status with which an agent answers while it starts. */
+const STARTING = 503
+
+export interface DrainWaitOptions {
+  readonly waitMs: number
+  /** Aborted by Ctrl-C. */
+  readonly signal: AbortSignal
+  readonly nowMs: () => number
+  /** Resolves early if the signal is aborted. */
+  readonly pause: (ms: number) => Promise<void>
+  readonly printMessage: (text: string) => void
+  /** Asks the agent for the list of a server's drains. @throws the errors of `apiRequest` */
+  readonly requestDrains: (target: Pick<DrainReport, 'server' | 'pool'>) => Promise<DrainList>
+}
+
+export interface DrainOutcome {
+  /** The newest report. */
+  readonly drain: DrainReport
+  /** Why the last request brought no newer report. */
+  readonly problem?: string
+}
+
+/**
+ * Prints the progress every 2 s until the drain is complete or undone, the time is up, or
+ * Ctrl-C is pressed. The balancers store the drain, so the local agent can restart
+ * meanwhile.
+ */
+export async function waitForDrain(
+  drain: DrainReport,
+  options: DrainWaitOptions,
+): Promise<DrainOutcome> {
+  const { waitMs, signal, nowMs, pause, printMessage } = options
+  const deadlineMs = nowMs() + waitMs
+  let current: DrainOutcome = { drain }
+  let pauseMs = FIRST_POLL_MS
+  while (isPending(current.drain) && nowMs() < deadlineMs) {
+    await pause(Math.max(0, Math.min(pauseMs, deadlineMs - nowMs())))
+    pauseMs = POLL_MS
+    if (signal.aborted) return current
+    const next = await poll(current.drain, options)
+    if (next.problem !== undefined && next.problem !== current.problem)
+      printMessage(`${next.problem}; ${drainRemainsText(next.drain)}; asking again`)
+    if (next.problem === undefined && isPending(next.drain)) printMessage(progressText(next.drain))
+    current = next
+  }
+  return current
+}
+
+export function drainExitCode({ done, takenBack }: DrainReport): number {
+  if (takenBack) return EXIT.failed
+  return done ? EXIT.ok : EXIT.timedOut
+}
+
+export function drainRemainsText({ server, balancers }: DrainReport): string {
+  const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
+  const list = names.length === 0 ? '' : ` (${joinNames(names)})`
+  return `the drain of ${printable(server)} stays in force on every balancer${list}`
+}
+
+function isPending({ done, takenBack }: DrainReport): boolean {
+  return !done && !takenBack
+}
+
+async function poll(previous: DrainReport, options: DrainWaitOptions): Promise<DrainOutcome> {
+  try {
+    const { drains, answered } = await options.requestDrains(previous)
+    const drain = drains.find(({ pool }) => pool === previous.pool)
+    if (drain !== undefined) return { drain }
+    // The drain is not listed. If a balancer of the previous report has answered, somebody
+    // has undone the drain. Otherwise, the local agent may have restarted and not know the
+    // balancers yet. Older agents send no `answered`. Then the drain counts as undone.
+    const isUndone =
+      answered === undefined || previous.balancers.some(({ name }) => answered.includes(name))
+    if (isUndone) return { drain: { ...previous, takenBack: true } }
+    return { drain: previous, problem: 'no balancer has reported its progress yet' }
+  } catch (failure) {
+    if (options.signal.aborted) return { drain: previous }
+    if (failure instanceof AgentUnreachableError)
+      return { drain: previous, problem: 'the local agent does not answer' }
+    if (failure instanceof ApiResponseError && failure.status === STARTING)
+      return { drain: previous, problem: 'the local agent is starting' }
+    throw failure
+  }
+}

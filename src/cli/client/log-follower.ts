@@ -1,0 +1,94 @@
+import { AgentUnreachableError, apiRequest, NotFoundError } from '../../api/index.ts'
+import { sleep, systemClock } from '../../base/index.ts'
+import type { LogPrinter } from '../output/log-printer.ts'
+import type { LogSource } from '../output/log-source.ts'
+import { printMessage } from '../output/output.ts'
+import { printableLines } from '../output/table.ts'
+
+/** How long an agent may wait for a new line before it answers. */
+const WAIT_MS = 5_000
+/** The pause between two requests to a host. It grows with the number of hosts. */
+const PAUSE_MS_MIN = 100
+const PAUSE_MS_PER_HOST = 5
+const RETRY_MS = 500
+/** A host that does not have the service may get it later. */
+const NOT_FOUND_RETRY_MS = 10_000
+/** How often to look for new hosts. */
+const MEMBERS_MS = 1_000
+
+/** Stands for the agent that forwards the requests to all hosts. */
+const LOCAL = ''
+
+/** Prints new lines of hosts until `signal` is aborted. */
+export class LogFollower {
+  readonly #printer: LogPrinter
+  readonly #sinceMs: number
+  readonly #signal: AbortSignal
+  readonly #following = new Map<string | undefined, Promise<void>>()
+  readonly #silentNodes = new Set<string>()
+
+  /** @param sinceMs where hosts begin that have not answered before */
+  constructor(printer: LogPrinter, sinceMs: number, signal: AbortSignal) {
+    this.#printer = printer
+    this.#sinceMs = sinceMs
+    this.#signal = signal
+  }
+
+  add(source: LogSource): void {
+    this.#reportOutage(source)
+    this.#following.set(source.node, this.#follow(source))
+  }
+
+  /** Also follows hosts that join the cluster later. */
+  async addNewHosts(socket: string, sourceOf: (node: string) => LogSource): Promise<void> {
+    while (!this.#signal.aborted) {
+      await sleep(systemClock, MEMBERS_MS, this.#signal).catch(() => undefined)
+      const nodes = await aliveNodes(socket).catch(() => []) // the outage is reported elsewhere
+      for (const node of nodes) if (!this.#following.has(node)) this.add(sourceOf(node))
+    }
+  }
+
+  /** Resolves when `signal` is aborted and all lines are printed. */
+  async end(): Promise<void> {
+    await Promise.all(this.#following.values())
+    this.#printer.end()
+  }
+
+  async #follow(source: LogSource): Promise<void> {
+    while (!this.#signal.aborted) {
+      await source.read({ sinceMs: this.#sinceMs }, this.#signal, WAIT_MS)
+      if (this.#signal.aborted) return
+      this.#printer.add(source.lines.splice(0))
+      this.#reportOutage(source)
+      if (source.hasMore) continue
+      await sleep(systemClock, this.#pauseMs(source), this.#signal).catch(() => undefined)
+    }
+  }
+
+  #pauseMs({ failure }: LogSource): number {
+    if (failure instanceof NotFoundError) return NOT_FOUND_RETRY_MS
+    if (failure !== undefined) return RETRY_MS
+    return Math.max(PAUSE_MS_MIN, this.#following.size * PAUSE_MS_PER_HOST)
+  }
+
+  /** Says once in each outage which agent does not answer. */
+  #reportOutage({ node = '', failure }: LogSource): void {
+    if (failure === undefined) {
+      this.#silentNodes.delete(node)
+      this.#silentNodes.delete(LOCAL)
+      return
+    }
+    const isLocal = failure instanceof AgentUnreachableError
+    const silent = isLocal ? LOCAL : node
+    if (failure instanceof NotFoundError || this.#silentNodes.has(silent)) return
+    this.#silentNodes.add(silent)
+    const problem = isLocal ? 'the agent of this host does not answer' : failure.message
+    printMessage(printableLines(`${problem}; its lines follow when it answers`))
+  }
+}
+
+/** Returns the names of all live members. */
+export async function aliveNodes(socket: string): Promise<string[]> {
+  const { members } = await apiRequest(socket, 'GET /v1/members')
+  return members.filter(({ status }) => status === 'alive').map(({ name }) => name)
+}

@@ -1,0 +1,41 @@
+import { apiRequest, rpcSocketOf } from '../../api/index.ts'
+import { parseHostPort } from '../../base/index.ts'
+import { connectRpc, type RpcClient } from '../../serf/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { waitForAgent } from './wait-for-agent.ts'
+
+/** The options of the commands that use Serf's RPC. */
+export interface RpcOptions extends ApiOptions {
+  readonly rpcAddr?: string
+  readonly rpcAuth?: string
+}
+
+const CONNECT_MS_MAX = 10_000
+
+/**
+ * Connects to the agent's unix socket, and calls `use`. Uses TCP only if `--rpc-addr` or SERF_RPC_ADDR
+ * asks for it, because any local user can listen on a port.
+ */
+export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => Promise<T>): Promise<T> {
+  const variable = options.socket === undefined ? process.env['SERF_RPC_ADDR'] || undefined : undefined
+  const address = options.rpcAddr ?? variable
+  using client = await (address === undefined ? connectSocket(options) : connectTcp(address, options))
+  return await use(client)
+}
+
+async function connectSocket(options: RpcOptions): Promise<RpcClient> {
+  const socket = socketOf(options)
+  // The API's error says whether the agent is missing, or this user may not ask it.
+  if (!(await waitForAgent(options))) await apiRequest(socket, 'GET /v1/version')
+  return await connectRpc(rpcSocketOf(socket), { timeoutMs: CONNECT_MS_MAX })
+}
+
+function connectTcp(text: string, { rpcAuth }: RpcOptions): Promise<RpcClient> {
+  const address = parseHostPort(text, 7373)
+  if (address === undefined)
+    throw new UsageError(`--rpc-addr: "${text}" is not an address; write 127.0.0.1:7373`)
+  const authKey = rpcAuth ?? process.env['SERF_RPC_AUTH'] ?? ''
+  const target = { ip: address.host, port: address.port } // `ip` can also be a host name
+  return connectRpc(target, { timeoutMs: CONNECT_MS_MAX, authKey })
+}

@@ -1,0 +1,51 @@
+import { AgentUnreachableError, ApiResponseError, apiRequest } from '../../api/index.ts'
+import { hideSecrets, messageOf, sleep, systemClock } from '../../base/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { printMessage } from '../output/output.ts'
+import { unitState } from '../host/systemd.ts'
+import { printableLines } from '../output/table.ts'
+
+const WAIT_MS_MAX = 10_000
+const RETRY_MS = 200
+
+/**
+ * Waits while the agent starts, for example after `systemctl restart muster`.
+ * @returns false if no agent answers
+ */
+export async function waitForAgent(options: ApiOptions): Promise<boolean> {
+  const endMs = performance.now() + WAIT_MS_MAX
+  for (;;) {
+    const failure = await apiRequest(socketOf(options), 'GET /v1/version').then(
+      () => undefined,
+      (thrown: unknown) => thrown,
+    )
+    if (failure === undefined) return true
+    if (!(await isStarting(failure)) || performance.now() > endMs) return false
+    await sleep(systemClock, RETRY_MS)
+  }
+}
+
+async function isStarting(failure: unknown): Promise<boolean> {
+  if (failure instanceof ApiResponseError) return failure.status === 503
+  if (!(failure instanceof AgentUnreachableError) || failure.isForbidden) return false
+  return ['active', 'activating'].includes((await unitState('muster')) ?? '')
+}
+
+/** After an error, prints how to start the agent, or how to see why systemd cannot start it. */
+export async function printStartAdvice(failure: unknown): Promise<void> {
+  const isForbidden = failure instanceof AgentUnreachableError && failure.isForbidden
+  const state = await unitState('muster')
+  if (isForbidden || state === 'active') return
+  if (state === undefined) return printMessage('To start an agent: muster up')
+  const { loadConfig } = await import('../../config/index.ts')
+  let problem = ''
+  try {
+    const { files } = loadConfig({ env: process.env })
+    if (files.length === 0)
+      return printMessage('This host has no muster.yaml yet. To set it up: muster init')
+  } catch (error) {
+    problem = `\nIts configuration has an error:\n${messageOf(error)}`
+  }
+  const advice = 'To see why: systemctl status muster, and journalctl -u muster'
+  printMessage(printableLines(hideSecrets(`The service muster is ${state}. ${advice}${problem}`)))
+}

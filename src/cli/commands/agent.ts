@@ -1,0 +1,155 @@
+import {
+  type AgentConfig,
+  type ConfigInput,
+  facilityNumber,
+  loadConfig,
+  loadLastGood,
+} from '../../config/index.ts'
+import type { Agent } from '../../agent/agent.ts'
+import { formatAddress, messageOf, systemClock, systemRandom } from '../../base/index.ts'
+import { statusAfter } from '../output/exit.ts'
+import { createLog, type ProcessLog } from '../host/log.ts'
+import { takeOwnVariables } from '../host/own-variables.ts'
+import { prepareReadyNotification } from '../host/ready-notification.ts'
+import type { AgentOutput } from '../serf/console.ts'
+import { Signals } from '../host/signals.ts'
+import { Syslog } from '../host/syslog.ts'
+import { stopOwnUnit } from '../host/systemd.ts'
+
+/**
+ * Runs an agent in the foreground until it is stopped.
+ * @param output given only by Muster's own command `serf agent`, to print the same texts as
+ * Serf
+ * @returns the exit status
+ */
+export async function runAgent(
+  input: ConfigInput & { readonly notificationFd?: number | undefined },
+  output: Partial<AgentOutput> = {},
+): Promise<number> {
+  const env = takeOwnVariables()
+  const readConfig = () => loadConfig({ ...input, env })
+  const { config, fileError } = readFirstConfig({ ...input, env })
+  const syslog = config.log.syslog
+    ? new Syslog(facilityNumber(config.log.syslog_facility), { clock: systemClock })
+    : undefined
+  const log = createLog(config.log, output.log, (level, record) => syslog?.write(level, record))
+  if (syslog !== undefined)
+    syslog.onFailure = reason => {
+      const advice = 'The command `logger` (package util-linux) must be installed'
+      log.warn({ reason }, `cannot log to syslog; trying again later. ${advice}`)
+    }
+  if (fileError !== undefined)
+    log.error({ reason: messageOf(fileError) }, 'starting with the last good configuration')
+  const notifyReady = prepareReadyNotification(input.notificationFd, log)
+  const signals = new Signals(log, config.cluster.skip_leave_on_interrupt)
+  const { startAgent } = await import('../../agent/start.ts')
+  const { startupAbort } = signals
+  const deps = {
+    clock: systemClock,
+    random: systemRandom,
+    log,
+    pid: process.pid,
+    startupAbort,
+    readConfig,
+    printOutput: (line: string) => void process.stdout.write(`${line}\n`),
+  }
+  try {
+    let agent = await startAgent(config, deps)
+    handleUncaughtErrors(() => agent, log)
+    if (output.onRunning === undefined) log.info(startupFields(config, agent.node), 'the agent is up')
+    else output.onRunning(config)
+    signals.attach(agent, () => void reload(agent, readConfig, log))
+    if (fileError !== undefined) await reload(agent, readConfig, log) // `muster status` then shows the error
+    await notifyReady()
+    await agent.ended
+    while (agent.isRestarting) {
+      signals.detach()
+      const next = readConfig()
+      agent = await startAgent(next, deps)
+      log.info(startupFields(next, agent.node), 'the agent is up')
+      signals.attach(agent, () => void reload(agent, readConfig, log))
+      await agent.ended
+    }
+    if (agent.failure !== undefined) signals.exitCode = statusAfter(agent.failure)
+    if (agent.isLeaving) await stopOwnUnit()
+  } catch (failure) {
+    const isEndedBySignal = startupAbort.signal.aborted
+    if (!isEndedBySignal) throw failure
+    log.info({ reason: messageOf(failure) }, 'the agent ended before it was up')
+  } finally {
+    await syslog?.close()
+  }
+  return signals.exitCode
+}
+
+/**
+ * Reads the configuration. If the files have an error and no person is at the terminal to correct it,
+ * returns the last good configuration. @throws ConfigError
+ */
+function readFirstConfig(input: ConfigInput) {
+  try {
+    return { config: loadConfig(input) }
+  } catch (fileError) {
+    const config = process.stderr.isTTY ? undefined : loadLastGood(input)
+    if (config === undefined) throw fileError
+    return { config, fileError }
+  }
+}
+
+/** Returns the fields of the log line `the agent is up`. */
+export function startupFields(
+  { cluster, api, services, balancer, state_dir, files }: AgentConfig,
+  node: string,
+): Record<string, string> {
+  return {
+    node,
+    gossip: cluster.engine === 'serf' ? 'by a separate Serf agent' : formatAddress(cluster.bind),
+    rpc: cluster.rpc === false ? 'off' : formatAddress(cluster.rpc),
+    api: api.socket,
+    services: services.length === 0 ? 'none' : services.map(({ name }) => name).join(','),
+    balancer: balancer === undefined ? 'no' : 'yes',
+    state_dir,
+    config: files.length === 0 ? 'none' : files.join(','),
+  }
+}
+
+/** Reads the configuration again and applies it. If it is invalid, nothing changes. */
+async function reload(agent: Agent, readConfig: () => AgentConfig, log: ProcessLog): Promise<void> {
+  log.info({}, 'reloading configuration')
+  const readAndUpdateLog = () => {
+    const config = readConfig()
+    for (const warning of config.warnings) log.warn({}, warning)
+    log.setLevel(config.log.level)
+    return config
+  }
+  try {
+    const { plan } = await agent.configuring.apply({ user: 'SIGHUP', dryRun: false }, readAndUpdateLog)
+    if (plan.restart.length > 0)
+      log.warn(
+        { keys: plan.restart },
+        'some changed settings need a restart of the agent: systemctl restart muster, or muster handover and a new start',
+      )
+  } catch (failure) {
+    log.error({ reason: messageOf(failure) }, 'failed to reload the configuration')
+  }
+}
+
+/**
+ * Logs bugs: errors that nothing else has caught. After a rejected promise, the agent
+ * continues. After an exception, it ends, but services and HAProxy keep running. The service
+ * manager then starts a new agent.
+ */
+function handleUncaughtErrors(agent: () => Agent, log: ProcessLog): void {
+  const stackOf = (thrown: unknown) => (thrown instanceof Error ? thrown.stack : String(thrown))
+  process.on('unhandledRejection', reason => {
+    const message = 'a bug: an error was not handled. The agent continues. Please report this'
+    log.error({ stack: stackOf(reason) }, message)
+  })
+  process.on('uncaughtException', thrown => {
+    const consequence = 'The agent ends; services and HAProxy keep running. Please report this'
+    log.error({ stack: stackOf(thrown) }, `a bug: an exception was not caught. ${consequence}`)
+    void agent()
+      .handover()
+      .finally(() => process.exit(1))
+  })
+}

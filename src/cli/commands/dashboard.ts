@@ -1,0 +1,99 @@
+import { apiRequest, type KeyReport, type NewKey } from '../../api/index.ts'
+import { type Address, formatAddress } from '../../base/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { localIso } from '../output/local-time.ts'
+import { formatOf, print, printJson, printMessage, report } from '../output/output.ts'
+import { formatTable, printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { userName } from '../options/user-name.ts'
+
+export interface DashboardOptions extends ApiOptions {
+  readonly view?: boolean
+  readonly metrics?: boolean
+  readonly list?: boolean
+  readonly revoke?: string
+}
+
+/** A user who is not root cannot open a port below 1024 for a tunnel. */
+const TUNNEL_PORT = 7375
+
+export async function runDashboard(options: DashboardOptions): Promise<void> {
+  const { view, metrics, list, revoke } = options
+  if ([view, metrics, list, revoke].filter(given => given !== undefined).length > 1)
+    throw new UsageError('give only one of --view, --metrics, --list and --revoke')
+  if (list) return await listKeys(options)
+  if (revoke !== undefined) return await revokeKeys(options, revoke)
+  const role = metrics ? 'metrics' : view ? 'viewer' : 'operator'
+  const key = await apiRequest(socketOf(options), 'POST /v1/keys', { role, user: userName() })
+  if (formatOf(options) === 'json') return printJson(metrics ? key : { ...key, link: linkOf(key) })
+  for (const problem of key.problems) printMessage(printable(problem))
+  if (metrics) return printMetrics(key)
+  // Standard output has only the link, for scripts.
+  print(linkOf(key))
+  printMessage(['', ...linkAdvice(key)].join('\n'))
+}
+
+function linkOf({ origin, address, secret }: NewKey): string {
+  const base = origin ?? (address && `http://${formatAddress(fromThisHost(address))}`)
+  return `${base}/#code=${secret}`
+}
+
+function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey): string[] {
+  const right = role === 'viewer' ? 'read for 30 days' : 'read and act for 8 hours'
+  const use = `The link works once, within 10 minutes. Then that tab may ${right}.`
+  if (address === undefined) return [use]
+  const { port } = address
+  const localPort = port < 1024 ? TUNNEL_PORT : port
+  const target = formatAddress(fromThisHost(address))
+  return [
+    use,
+    ...(isInContainer
+      ? [`If the link does not open, publish the port: -p 127.0.0.1:${port}:${port}`]
+      : []),
+    '',
+    origin === undefined ? 'From another computer:' : 'Without HAProxy, from another computer:',
+    `  ssh -N -L ${localPort}:${target} ${isInContainer ? 'HOST' : `${userName()}@${ip}`}`,
+    `  http://localhost:${localPort}/#code=${secret}`,
+  ]
+}
+
+function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
+  const target = address && formatAddress(isWildcard(address) ? { ...address, ip } : address)
+  const lines = [
+    'scrape_configs:',
+    `  - job_name: muster-${id}`,
+    ...(target === undefined ? ['    scheme: https'] : []),
+    `    authorization: { credentials: "${secret}" }`,
+    `    static_configs: [{ targets: ["${target ?? new URL(origin).host}"], labels: { job: muster } }]`,
+  ]
+  print(lines.join('\n'))
+  printMessage(`\nThese lines are for prometheus.yml. The key allows only GET /metrics on this host.`)
+  printMessage(`It lasts until: muster dashboard --revoke ${id}`)
+  if (target !== undefined && /^(127\.|\[::1\])/.test(target))
+    printMessage('If Prometheus runs on another host, set api.listen, and use that address.')
+}
+
+async function listKeys(options: DashboardOptions): Promise<void> {
+  const { keys } = await apiRequest(socketOf(options), 'GET /v1/keys')
+  if (formatOf(options) === 'json') return printJson({ keys })
+  if (keys.length === 0) return printMessage('This host has no keys.')
+  print(formatTable([['ID', 'USER', 'ROLE', 'UNTIL', ''], ...keys.map(rowOf)]))
+}
+
+function rowOf({ id, user, role, untilMs, kind }: KeyReport): string[] {
+  const until = untilMs === undefined ? 'no end' : localIso(untilMs).slice(0, 16)
+  return [id, user, role, until, kind === 'code' ? 'a link that is not used yet' : '']
+}
+
+async function revokeKeys(options: DashboardOptions, which: string): Promise<void> {
+  const answer = await apiRequest(socketOf(options), 'DELETE /v1/keys', { which, user: userName() })
+  report(options, `Revoked on this host: ${answer.keys.map(({ id }) => id).join(', ')}`, answer)
+}
+
+function fromThisHost(address: Address): Address {
+  return isWildcard(address) ? { ...address, ip: '127.0.0.1' } : address
+}
+
+function isWildcard({ ip }: Address): boolean {
+  return ip === '0.0.0.0' || ip === '::'
+}

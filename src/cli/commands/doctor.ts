@@ -1,0 +1,24 @@
+import { apiRequest, isWarning, type WhyReport } from '../../api/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { EXIT } from '../output/exit.ts'
+import { formatOf, print, printJson } from '../output/output.ts'
+import { printableLines, withoutQuoted } from '../output/table.ts'
+
+/**
+ * Prints the findings of `muster why` without the evidence. The exit status is 1 if one of
+ * them is a warning.
+ */
+export async function runDoctor(options: ApiOptions): Promise<void> {
+  const isJson = formatOf(options) === 'json'
+  const { findings, details } = findingsIn(await apiRequest(socketOf(options), 'GET /v1/why'))
+  if (isJson) printJson({ findings, details })
+  else
+    print(withoutQuoted(findings).map(printableLines).join('\n') || 'The agent has found no problems')
+  if (details.some(isWarning)) process.exitCode = EXIT.failed
+}
+
+export function findingsIn({ verdict, also }: Pick<WhyReport, 'verdict' | 'also'>) {
+  // The finding `missing-setting` is a warning, although its severity is `ok`.
+  const details = [verdict, ...also].filter(one => one.severity !== 'ok' || isWarning(one))
+  return { findings: details.map(({ sentence }) => sentence), details }
+}

@@ -1,0 +1,71 @@
+import { expect, test } from 'vitest'
+import type { DrainReport } from '../../api/index.ts'
+import { runDrain } from './drain.ts'
+import { drainsText, progressText } from '../output/drain-text.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+const lb = (name: string, more: object = {}) => ({
+  ...{ name, sessions: 0, bound: false, open: false, confirmed: true },
+  ...more,
+})
+const DRAIN: DrainReport = {
+  ...{
+    server: 'web-2',
+    by: 'root@lb-1',
+    since: '2026-11-21T12:03:07.000Z',
+    forced: false,
+    takenBack: false,
+  },
+  ...{ sessions: 0, done: true, balancers: [lb('lb-1'), lb('lb-2')], silent: [] },
+}
+
+test('progress says how many sessions are left, where, and how old the oldest is', () => {
+  const balancers = [lb('lb-1', { sessions: 10 }), lb('lb-2', { sessions: 2 })]
+  const busy = { ...DRAIN, done: false, sessions: 12, oldestMs: 185_000, balancers }
+  expect(progressText(busy)).toBe('12 sessions left on lb-1 and lb-2, oldest 3 m')
+  expect(progressText(DRAIN)).toBe('nothing left')
+})
+
+test('progress says why a drain is not done although no session is left', () => {
+  const balancers = [
+    lb('lb-1', { bound: true }),
+    lb('lb-2', { open: true }),
+    lb('lb-3', { confirmed: false }),
+  ]
+  expect(progressText({ ...DRAIN, balancers, silent: ['lb-4', 'lb\u001b5'] })).toBe(
+    'clients with a session cookie still come through lb-1; still gets new clients on lb-2; not confirmed by lb-3; no answer from lb-4 and lb\uFFFD5',
+  )
+  expect(progressText({ ...DRAIN, heldBack: 'web', balancers: [lb('lb-1', { open: true })] })).toBe(
+    'stays in traffic until pool web has another live server',
+  )
+})
+
+test('the list of drains has the server, the operator and the time', () => {
+  const lines = drainsText({
+    drains: [{ ...DRAIN, reason: 'new disk', sessions: 3, oldestMs: 5_000 }],
+    silent: ['lb-3'],
+  })
+  expect(lines.split('\n')[1]).toBe(
+    'web-2   all   root@lb-1  2026-11-21 12:03:07  3     5 s     new disk',
+  )
+  expect(lines).toContain('no answer from lb-3')
+  expect(drainsText({ drains: [], silent: [] })).toBe('nothing is drained')
+})
+
+test('drain refuses contradicting options and empty ones before it asks the agent', async () => {
+  const wrong: readonly [object, string][] = [
+    [{}, ''],
+    [{ undo: true }, ''],
+    [{ undo: true, list: true }, 'web-2'],
+    [{ pool: '' }, 'web-2'],
+    [{ force: true }, 'web-2'],
+    [{ reason: '' }, 'web-2'],
+    [{ reason: 'two\nlines' }, 'web-2'],
+    [{ reason: 'x'.repeat(100_000) }, 'web-2'],
+    [{ reason: 'r\u202ed' }, 'web-2'],
+  ]
+  for (const [options, server] of wrong)
+    await expect(runDrain({ wait: true, socket: '/nowhere', ...options }, server)).rejects.toThrow(
+      UsageError,
+    )
+})

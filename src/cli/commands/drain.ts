@@ -1,0 +1,128 @@
+import { setTimeout as pause } from 'node:timers/promises'
+import { parseDuration } from '../../base/index.ts'
+import { apiRequest, type DrainReport, NotFoundError } from '../../api/index.ts'
+import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
+import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
+import { type DrainOutcome, drainExitCode, drainRemainsText, waitForDrain } from '../client/drain-wait.ts'
+import { EXIT } from '../output/exit.ts'
+import { formatOf, interruptSignal, print, printJson, report, printMessage } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { userName } from '../options/user-name.ts'
+
+export interface DrainOptions extends ApiOptions {
+  readonly pool?: string
+  readonly list?: boolean
+  readonly undo?: boolean
+  readonly force?: boolean
+  readonly reason?: string
+  readonly timeout?: string
+  readonly wait: boolean
+}
+
+/** The setting `stop.drain` of services has the same default. */
+const TIMEOUT_DEFAULT = '30s'
+
+export async function runDrain(options: DrainOptions, server: string | undefined): Promise<void> {
+  checkOptions(options, server)
+  const params = reasonParams(options)
+  if (options.undo === true) return await undoDrain(options, server)
+  if (server === undefined || options.list === true) return await listDrains(options, server)
+  return await drain(options, server, params)
+}
+
+/** @throws UsageError if two options contradict each other, or a name is empty */
+function checkOptions({ list, undo, pool }: DrainOptions, server: string | undefined): void {
+  if (server === '')
+    throw new UsageError('the name of the server is empty; muster status lists the servers')
+  if (pool === '')
+    throw new UsageError('--pool is empty; leave it out to drain the server in all its pools')
+  if (list === true && undo === true)
+    throw new UsageError('--list shows drains and --undo ends one; give only one of them')
+}
+
+async function listDrains(options: DrainOptions, server: string | undefined): Promise<void> {
+  const target = server === undefined ? {} : targetOf(options, server)
+  const list = await apiRequest(socketOf(options), 'GET /v1/drains', target)
+  if (formatOf(options) === 'json') return printJson(list)
+  print(drainsText(list))
+  if (list.more === true)
+    printMessage(`only ${list.drains.length} drains shown; for one server: muster drain --list SERVER`)
+}
+
+async function undoDrain(options: DrainOptions, server: string | undefined): Promise<void> {
+  if (server === undefined)
+    throw new UsageError('--undo needs a server; muster drain --list shows the drained ones')
+  const query = { ...targetOf(options, server), user: userName() }
+  const result = await apiRequest(socketOf(options), 'DELETE /v1/drain', query)
+  const notYet =
+    result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no answer)`
+  report(options, `${printable(server)} takes new clients again${notYet}`, result)
+}
+
+async function drain(options: DrainOptions, server: string, params: Record<string, string>) {
+  const format = formatOf(options)
+  const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
+  if (waitMs === undefined)
+    throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
+  const query = {
+    ...targetOf(options, server),
+    ...params,
+    user: userName(),
+    ...(options.wait && { wait: String(Math.floor(waitMs)) }),
+  }
+  const firstReport = await apiRequest(socketOf(options), 'POST /v1/drain', query).catch(
+    async (failure: unknown) => {
+      if (failure instanceof NotFoundError) await assertNotStatic(options, server)
+      throw failure
+    },
+  )
+  const outcome: DrainOutcome = options.wait
+    ? await waitOrInterrupt(options, firstReport, waitMs)
+    : { drain: firstReport }
+  if (format === 'json') printJson(outcome.drain)
+  if (format === 'text' || outcome.problem !== undefined)
+    printMessage(resultText(outcome, options.wait))
+  if (options.wait) process.exitCode ??= drainExitCode(outcome.drain) // Ctrl-C may have set it
+}
+
+/** @throws NotFoundError if only the balancer's template lists the server */
+async function assertNotStatic(options: DrainOptions, server: string): Promise<void> {
+  const { balancer } = await apiRequest(socketOf(options), 'GET /v1/status')
+  const staticServers = balancer?.pools.flatMap(pool => pool.staticServers ?? []) ?? []
+  if (staticServers.some(({ name, address }) => name === server || address === server))
+    throw new NotFoundError(
+      `${server} is only in the template, so Muster cannot drain it; nothing is changed. To take it out of traffic, remove its line from the template, then run muster apply`,
+    )
+}
+
+async function waitOrInterrupt(options: DrainOptions, firstReport: DrainReport, waitMs: number) {
+  const signal = interruptSignal()
+  const outcome = await waitForDrain(firstReport, {
+    waitMs,
+    signal,
+    printMessage,
+    nowMs: () => performance.now(),
+    pause: ms => pause(ms, undefined, { signal }).catch(() => undefined), // Ctrl-C ends the pause
+    requestDrains: ({ server, pool }) =>
+      apiRequest(socketOf(options), 'GET /v1/drains', targetOf({ pool }, server), signal),
+  })
+  if (signal.aborted && !outcome.drain.done) process.exitCode = EXIT.failed
+  return outcome
+}
+
+function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): string {
+  const server = printable(drain.server)
+  const hint = `to undo: muster drain --undo ${server}`
+  if (drain.takenBack) return `somebody has undone the drain of ${server}`
+  if (!hasWaited) return `${server} takes no new clients (${progressText(drain)}); ${hint}`
+  if (problem !== undefined)
+    return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`
+  const balancers = joinNames(drain.balancers.map(({ name }) => name))
+  if (drain.done) return `${server} is drained: no request is open on ${balancers}; ${hint}`
+  return `${server} stays drained, but is not empty: ${progressText(drain)}; ${hint}`
+}
+
+function targetOf({ pool }: Pick<DrainReport, 'pool'>, server: string) {
+  return { server, ...(pool === undefined ? {} : { pool }) }
+}

@@ -1,0 +1,137 @@
+import { apiRequest, columnsOf, headlineOf, HISTORY_KINDS } from '../../api/index.ts'
+import type { HistoryPools, HistoryRecord } from '../../api/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { EXIT } from '../output/exit.ts'
+import { formatTime, parseTime } from '../options/history-time.ts'
+import { zoneOf } from '../output/local-time.ts'
+import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { formatTable, printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { toInteger } from '../options/to-integer.ts'
+
+export interface HistoryOptions extends ApiOptions {
+  readonly at?: string
+  readonly since?: string
+  readonly until?: string
+  readonly kind?: string
+  readonly number?: string
+}
+
+/** The default of `-n` without `--since`. With `--since`, the default is the maximum. */
+const RECORDS_DEFAULT = 50
+const RECORDS_MAX = 10_000
+const PAGE_RECORDS = 1000
+
+/**
+ * Prints records of the journal, the newest last. With `--at`, prints the pools at that time.
+ * @param subject a name or an address; default: all
+ */
+export async function runHistory(subject: string | undefined, options: HistoryOptions): Promise<void> {
+  const isJson = formatOf(options) === 'json'
+  const nowMs = Date.now()
+  const filter = subject === undefined ? {} : { what: subject }
+  if (options.at !== undefined)
+    return await printPoolsAt(options, { ...filter, at: timeParam(options, 'at', nowMs) })
+  const query = {
+    ...filter,
+    ...kindParam(options),
+    ...(options.since === undefined ? {} : { since: timeParam(options, 'since', nowMs) }),
+    ...(options.until === undefined ? {} : { until: timeParam(options, 'until', nowMs) }),
+  }
+  const defaultCount = options.since === undefined ? RECORDS_DEFAULT : RECORDS_MAX
+  const count = toInteger('number', options.number, 1, RECORDS_MAX) ?? defaultCount
+  const page = await readPages(socketOf(options), query, count)
+  if (isJson) return printJson(page)
+  if (page.problem !== undefined) printMessage(`warning: ${printable(page.problem)}`)
+  if (page.damaged > 0) printMessage(`skipped ${page.damaged} damaged records`)
+  if (page.records.length === 0)
+    return printMessage(`the journal has no such records${journalStartText(page, nowMs)}`)
+  print(historyTable(page.records, nowMs))
+  if (!page.more) return
+  const oldest = formatTime(Date.parse(page.records[0]?.at ?? ''), nowMs)
+  const argument = oldest.replace(' ', 'T') // needs no quotes in a shell
+  printMessage(`there are older records; to see them, use -n or --until ${argument}`)
+}
+
+async function printPoolsAt(options: HistoryOptions, query: Record<string, string>): Promise<void> {
+  const answer = await apiRequest(socketOf(options), 'GET /v1/history', query)
+  if (!('servers' in answer))
+    throw new Error('the agent has another version and cannot show past pools')
+  if (!answer.known) process.exitCode = EXIT.failed // the journal begins after that time
+  if (formatOf(options) === 'json') return printJson(answer)
+  const nowMs = Date.now()
+  for (const sentence of poolsHeading(answer, nowMs)) printMessage(sentence)
+  if (answer.servers.length > 0) print(poolsTable(answer, nowMs))
+}
+
+export function poolsHeading(answer: HistoryPools, nowMs: number): string[] {
+  const { agent, servers, known: hasRecords, whole: isComplete } = answer
+  const atMs = Date.parse(answer.at)
+  const time = `${formatTime(atMs, nowMs)} (${zoneOf(atMs)})`
+  if (!hasRecords) return [`the journal has no records for ${time}${journalStartText(answer, nowMs)}`]
+  const heading = [servers.length === 0 ? `no such server was in a pool at ${time}` : `at ${time}:`]
+  if (answer.verdict !== undefined) heading.push(printable(headlineOf(answer.verdict)))
+  const agentTime = agent === undefined ? '' : formatTime(Date.parse(agent.at), nowMs)
+  if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
+  if (agent?.event === 'handed over')
+    heading.push(`the agent had stopped at ${agentTime} by handover; HAProxy kept running`)
+  if (!isComplete) heading.push('part of the journal is damaged; servers may be missing')
+  return heading
+}
+
+function journalStartText({ begins }: { readonly begins?: string | undefined }, nowMs: number): string {
+  return begins === undefined ? '' : `; it begins at ${formatTime(Date.parse(begins), nowMs)}`
+}
+
+export function poolsTable({ servers }: HistoryPools, nowMs: number): string {
+  const rows = servers.map(({ pool, server, address, state, weight, since, reason }) => {
+    return [pool, server, address, state, String(weight), formatTime(Date.parse(since), nowMs), reason]
+  })
+  return formatTable([['POOL', 'SERVER', 'ADDRESS', 'STATE', 'WEIGHT', 'SINCE', 'REASON'], ...rows])
+}
+
+/**
+ * Formats records as a table. The time zone is in the header if all records have the same
+ * one, otherwise after each time.
+ */
+export function historyTable(records: readonly HistoryRecord[], nowMs: number): string {
+  const zones = new Set(records.map(({ at }) => zoneOf(Date.parse(at))))
+  const rows = records.map(record => {
+    const atMs = Date.parse(record.at)
+    const { who, what, why, how, took } = columnsOf(record)
+    const time = formatTime(atMs, nowMs)
+    return [zones.size === 1 ? time : `${time} ${zoneOf(atMs)}`, who, how, took, what, why]
+  })
+  const timeHeader = zones.size === 1 ? `TIME (${[...zones].join()})` : 'TIME'
+  return formatTable([[timeHeader, 'WHO', 'HOW', 'TOOK', 'WHAT', 'WHY'], ...rows])
+}
+
+/** Reads the newest `count` records, page by page. */
+async function readPages(socket: string, query: Record<string, string>, count: number) {
+  let records: readonly HistoryRecord[] = []
+  let damaged = 0
+  for (;;) {
+    const limit = String(Math.min(PAGE_RECORDS, count - records.length))
+    const before = records[0] === undefined ? {} : { before: String(records[0].index) }
+    const page = await apiRequest(socket, 'GET /v1/history', { ...query, ...before, limit })
+    if (!('records' in page))
+      throw new Error('the agent sent pools instead of records; it may have another version')
+    records = [...page.records, ...records]
+    // Two pages can count the same damaged records, so the numbers are not added.
+    damaged = Math.max(damaged, page.damaged)
+    const isLast = !page.more || page.records.length === 0 || records.length >= count
+    if (isLast) return { ...page, damaged, records }
+  }
+}
+
+/** @throws UsageError for an unknown kind */
+function kindParam({ kind }: HistoryOptions): Record<string, string> {
+  if (kind === undefined) return {}
+  const unknown = kind.split(',').find(name => !HISTORY_KINDS.some(valid => valid === name))
+  if (unknown === undefined) return { kind }
+  throw new UsageError(`--kind: "${unknown}" is none of ${HISTORY_KINDS.join(', ')}`)
+}
+
+function timeParam(options: HistoryOptions, name: 'at' | 'since' | 'until', nowMs: number): string {
+  return String(Math.round(parseTime(`--${name}`, options[name] ?? '', nowMs)))
+}

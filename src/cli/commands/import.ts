@@ -1,0 +1,228 @@
+import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { balancerConfigOf } from '../../agent/balancer/balancing.ts'
+import { systemWorld } from '../../config/drivers/world.ts'
+import { type AgentConfig, loadConfig } from '../../config/index.ts'
+import { makeDirectory, messageOf, writeFileAtomic } from '../../base/index.ts'
+import * as haproxy from '../../haproxy/index.ts'
+import { addToMusterYaml, type Imported, ImportError, importFile } from '../../import/index.ts'
+import { ownIps } from '../init/host.ts'
+import { nextCommand } from '../init/next-command.ts'
+import { DEFAULTS } from '../init/options.ts'
+import { givenKeys, type KeyOptions } from '../options/key-input.ts'
+import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
+import { newKey } from '../serf/keygen.ts'
+import { unitState } from '../host/systemd.ts'
+import { printableLines } from '../output/table.ts'
+
+export interface ImportOptions extends OutputOptions, KeyOptions {
+  readonly dir?: string
+  readonly join?: readonly string[]
+  readonly pool?: string
+  readonly dryRun?: boolean
+  readonly force?: boolean
+}
+
+/** Maps the paths of the new files to their texts. */
+type Files = Readonly<Record<string, string>>
+
+/** The name of the template for HAProxy, beside `muster.yaml`. */
+const TEMPLATE = 'haproxy.cfg.hbs'
+
+/** Makes `muster.yaml` and a template from files of other programs. @throws ImportError */
+export async function runImport(paths: readonly string[], options: ImportOptions): Promise<void> {
+  const directory = resolve(options.dir ?? (process.getuid?.() === 0 ? '/etc/muster' : '.'))
+  const yamlPath = join(directory, 'muster.yaml')
+  const isNew = !existsSync(yamlPath)
+  const imported = paths.map(path => importFile({ path, text: read(path) }, readIfThere))
+  const files = newFiles(imported, directory, { ...options, ...(await givenKeys(options)) })
+  const config = loadNewConfig(files, yamlPath)
+  const original = paths.find((_, index) => imported[index]?.template !== undefined)
+  const haproxyFiles = original === undefined ? undefined : await haproxyFilesOf(config, files)
+  const warnings =
+    haproxyFiles && original ? await checkWithHaproxy(config, haproxyFiles.sample, original) : []
+  for (const note of [...imported.flatMap(notesOn), ...warnings]) printMessage(printableLines(note))
+  if (formatOf(options) === 'json') printJson(files)
+  else if (options.dryRun === true)
+    for (const [path, text] of Object.entries(files)) print(`# ${path}\n${text}`)
+  if (options.dryRun === true) return
+  await makeDirectory(directory)
+  for (const [path, text] of Object.entries(files)) {
+    if (existsSync(path)) copyFileSync(path, `${path}.old`)
+    await writeFileAtomic(path, text)
+  }
+  printMessage(`Wrote ${Object.keys(files).join(' and ')}\n`)
+  const isUnit = directory === '/etc/muster' && existsSync('/run/systemd/system')
+  const commands = imported.flatMap(({ stopCommands = [] }) => stopCommands)
+  if (isUnit && haproxyFiles) commands.unshift(...(await takeOverHaproxy(config, haproxyFiles.first)))
+  const start = isUnit ? 'systemctl enable --now muster' : `muster agent -f ${yamlPath}`
+  const restart =
+    original === undefined ? 'muster apply' : 'systemctl enable muster; systemctl restart muster'
+  commands.push(isNew ? start : restart)
+  const hasServices = imported.some(({ services }) => services !== undefined)
+  if (hasServices && config.balancer === undefined) {
+    const isAlone = config.cluster.join.length === 0
+    printMessage(isAlone ? joinHint(paths) : TEMPLATE_HINT)
+  }
+  printMessage(await nextSteps(imported, config, commands))
+}
+
+/**
+ * Two HAProxy processes can listen on the same ports. So a second one starts where the agent will find
+ * it, and then the first one ends gently. No request is lost.
+ * @param first the file with which the second one starts
+ * @returns the commands for this
+ */
+export async function takeOverHaproxy(
+  { state_dir, run_dir }: Pick<AgentConfig, 'state_dir' | 'run_dir'>,
+  first: string,
+): Promise<string[]> {
+  const state = await unitState('haproxy')
+  if (state === undefined) return []
+  if (state !== 'active') return ['systemctl mask haproxy'] // so that no boot starts it
+  const [path, master] = [join(state_dir, 'haproxy.cfg'), join(run_dir, 'haproxy-master.sock')]
+  await makeDirectory(join(state_dir, 'services'), 0o700) // as the agent does
+  await writeFileAtomic(`${path}.new`, first) // a running agent would undo a change of `path`
+  return [
+    // Muster's present HAProxy, if it runs, has other ports.
+    ...(existsSync(master) ? [`systemctl stop muster; rm -f ${master}`] : []),
+    'sysctl -q net.ipv4.tcp_migrate_req=1 # a HAProxy that ends hands over connections that wait',
+    `mkdir -p ${run_dir} && cd ${state_dir} && mv haproxy.cfg.new haproxy.cfg`,
+    `setsid -f sh -c 'echo; exec haproxy -W -db -S ${master},mode,600,level,admin -f ${path}' >>services/access.log 2>>services/haproxy.log`,
+    `sleep 1; test -S ${master} && systemctl mask haproxy && kill -USR1 $(systemctl show -P MainPID haproxy)`,
+  ]
+}
+
+function newFiles(
+  imported: readonly Imported[],
+  directory: string,
+  {
+    key,
+    balancerKey,
+    join: peers,
+    pool,
+    force = false,
+  }: ImportOptions & { balancerKey?: string | undefined },
+): Files {
+  const [path, templatePath] = [join(directory, 'muster.yaml'), join(directory, TEMPLATE)]
+  const yaml = addToMusterYaml(imported, {
+    ...{ path, text: readIfThere(path), newKey: newKey(), template: TEMPLATE },
+    ...{ key, balancerKey, join: peers, pool, force },
+  })
+  const template = imported.find(one => one.template !== undefined)?.template
+  if (template === undefined) return { [path]: yaml }
+  if (existsSync(templatePath) && !force)
+    throw new ImportError(`${templatePath} exists. Nothing was written; --force replaces it`)
+  return { [path]: yaml, [templatePath]: template }
+}
+
+function notesOn({ notes, services = new Map() }: Imported): string[] {
+  const losses = [...services].filter(([, { without }]) => without.length > 0)
+  return [
+    ...notes,
+    ...losses.map(([name, { without }]) => `${name}: no counterpart in Muster: ${without.join(', ')}`),
+  ]
+}
+
+function read(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (cause) {
+    throw new ImportError(`cannot read ${path}: ${messageOf(cause)}`, { cause })
+  }
+}
+
+function readIfThere(path: string): string | undefined {
+  return existsSync(path) ? read(path) : undefined
+}
+
+/** Reads the new files as the agent will. @throws ConfigError */
+function loadNewConfig(files: Files, path: string): AgentConfig {
+  const readText = (name: string) => files[name] ?? systemWorld.readText(name)
+  return loadConfig({ files: [{ kind: 'file', path }] }, { ...systemWorld, readText })
+}
+
+async function haproxyFilesOf(config: AgentConfig, files: Files) {
+  const { balancer: settings } = config
+  if (settings === undefined) return undefined
+  const template = files[settings.template]
+  return await haproxy.filesOf(balancerConfigOf(config, { settings, template }, '127.0.0.1'))
+}
+
+/**
+ * Lets HAProxy check its old file, and the new one with a member in each pool.
+ * @returns a warning if HAProxy is missing
+ * @throws ImportError
+ */
+async function checkWithHaproxy(
+  { balancer }: AgentConfig,
+  sample: string,
+  old: string,
+): Promise<string[]> {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-import-'))
+  try {
+    const program = await haproxy.findHaproxy(balancer?.haproxy)
+    const path = join(directory, 'haproxy.cfg')
+    const refusal =
+      (await haproxy.checkFile(program, old)) ??
+      (await haproxy.checkConfig(program, path, sample, TEMPLATE))
+    if (refusal !== undefined) throw new ImportError(refusalText(refusal))
+    return []
+  } catch (failure) {
+    if (!(failure instanceof haproxy.HaproxyMissingError)) throw failure
+    return ['HAProxy is not installed, so it has not checked the new file: apt install haproxy']
+  } finally {
+    rmSync(directory, { recursive: true })
+  }
+}
+
+/** Returns HAProxy's first error, such as `haproxy.cfg:41: unknown keyword 'reqadd' …`. */
+function refusalText(output: string): string {
+  const [, error = output] = /^\[ALERT\][^:]*:(?: config :)?(?: parsing)? *(.*)$/m.exec(output) ?? []
+  const sentence = error.replace(/^\[([^\]]+:\d+)\] *:? */, '$1: ')
+  return `HAProxy refuses ${sentence}\nNothing was written. Correct this, then import it again`
+}
+
+const TEMPLATE_HINT = `If a balancer already lists this host in its template, remove that line there first, then run muster apply.
+So no request is lost while the old service stops.
+`
+
+/** A host alone has services, but no balancer finds them. */
+function joinHint(paths: readonly string[]): string {
+  return `No balancer finds these services, because this host joins no other one. To join one, name a host that runs
+Muster, a file with the key that muster keys --list shows there, and the pool on the balancers:
+  muster import ${paths.join(' ')} --force --join 10.0.0.1 --key-file ring.key --pool web
+`
+}
+
+async function nextSteps(
+  imported: readonly Imported[],
+  { cluster, balancer }: AgentConfig,
+  commands: readonly string[],
+): Promise<string> {
+  const steps = `Next, let Muster take over:\n${commands.map(command => `  ${command}`).join('\n')}`
+  const pools = imported.flatMap(one => [...(one.pools ?? [])])
+  const [first, ...others] = pools
+  if (balancer === undefined || first === undefined) return steps
+  const [pool, { port = DEFAULTS.port }] = first
+  const [bind = 'ADDRESS'] = await ownIps()
+  const [ringKey] = cluster.keys ?? []
+  const next = nextCommand({
+    ...DEFAULTS,
+    ...{
+      bind,
+      gossipPort: cluster.bind.port,
+      join: cluster.join,
+      key: ringKey && Buffer.from(ringKey).toString('base64'),
+    },
+    hasBalancer: true,
+    ...{ run: 'node app.js', dir: '/srv/app', port: port as number },
+    pool: others.length === 0 ? pool : 'POOL',
+  })
+  const names = others.length === 0 ? '' : ` POOL is ${pools.map(([name]) => name).join(', ')}.`
+  return `${steps}
+
+Each new server then needs one command on its host, such as this one.${names}
+  ${next}`
+}

@@ -1,0 +1,102 @@
+import { openSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { ReadStream } from 'node:tty'
+import { apiRequest } from '../../api/index.ts'
+import { socketOf } from '../options/api-options.ts'
+import { waitForCertificates } from '../client/certificate-wait.ts'
+import { stopIdleHaproxy } from '../host/idle-haproxy.ts'
+import { shellDirectory } from '../init/host.ts'
+import { askQuestions } from '../init/ask.ts'
+import { assertIsNewHost, CONFIG_FILE, configureHost } from '../init/configure.ts'
+import { balancerCommand, nextCommand } from '../init/next-command.ts'
+import { DEFAULTS, type InitOptions } from '../init/options.ts'
+import type { Setup } from '../init/plan.ts'
+import { READY_OPTIONS } from '../init/sentences.ts'
+import { waitForStart } from '../init/start.ts'
+import { givenKeys, type KeyOptions } from '../options/key-input.ts'
+import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
+import { waitAndReport } from './restart.ts'
+import { startUnit } from '../host/systemd.ts'
+import { toInteger } from '../options/to-integer.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+/** The options as they were typed. */
+type TypedOptions = OutputOptions &
+  KeyOptions &
+  Partial<Omit<InitOptions, 'port'>> & { readonly port?: string }
+
+/** Writes the configuration, starts the agent, and prints the commands for the next hosts. */
+export async function runInit(typed: TypedOptions): Promise<void> {
+  if (process.getuid?.() !== 0)
+    throw new UsageError('muster init writes /etc/muster and starts a service: run it with sudo')
+  await assertIsNewHost(typed.force === true)
+  const { setup, notes } = await configureHost(await completeOptions(typed))
+  printMessage([`wrote ${CONFIG_FILE}`, ...notes].join('\n'))
+  const isStarted = await startUnit()
+  if (!isStarted) printMessage('systemd has no unit muster here. To start the agent: muster agent')
+  if (isStarted && (await stopIdleHaproxy()))
+    printMessage(
+      'stopped and disabled haproxy.service: it had no frontend, and balancers of Muster have their own HAProxy',
+    )
+  const isBroken = isStarted && !(await reportStart(setup))
+  const hasHttps = isStarted && setup.domain.length > 0 && (await waitForCertificates(socketOf({})))
+  if (setup.balancer)
+    printMessage(`the site: ${hasHttps ? `https://${setup.domain[0]}/` : siteUrl(setup)}`)
+  if (hasHttps)
+    printMessage(`HTTP answers, too. To redirect it, set redirect_to_https in ${CONFIG_FILE}`)
+  const sudo = process.env['SUDO_USER'] ? 'sudo ' : ''
+  const next = nextCommand(isBroken ? { ...setup, run: undefined } : setup, sudo)
+  const nextBalancer = setup.balancer ? balancerCommand(setup, sudo) : undefined
+  if (formatOf(typed) === 'json')
+    return printJson({ config: CONFIG_FILE, notes, isStarted, next, nextBalancer })
+  printMessage(setup.hasBalancer ? 'on each server:' : 'on the balancer:')
+  print(next)
+  if (nextBalancer === undefined) return
+  printMessage('on a second balancer, and on no other host, because this line gives all TLS keys:')
+  print(nextBalancer)
+}
+
+/** Asks a person only if no option says what this host does. */
+async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
+  const port =
+    typed.port === 'auto' ? 'auto' : (toInteger('port', typed.port, 1, 65_535) ?? DEFAULTS.port)
+  const dir = resolve(shellDirectory(), typed.dir ?? '.')
+  const balancer =
+    typed.balancer === true || typed.listen !== undefined || (typed.domain?.length ?? 0) > 0
+  const options = { ...DEFAULTS, ...typed, ...(await givenKeys(typed)), balancer, port, dir }
+  if (balancer || options.run !== undefined) return options
+  if (process.stdin.isTTY) return { ...options, ...(await askQuestions(options)) }
+  if (typed.keyFile === '-' && process.stderr.isTTY) {
+    const terminal = new ReadStream(openSync('/dev/tty', 'r')) // the keys have used up the standard input
+    const answers = await askQuestions(options, terminal).finally(() => terminal.destroy())
+    return { ...options, ...answers }
+  }
+  throw new UsageError(
+    "say what this host does: --balancer, --run 'COMMAND', or both. To join another host: --join ADDRESS --key-file FILE",
+  )
+}
+
+/** Waits until the agent is up and the application gets requests. @returns false if it fails */
+async function reportStart({ run, hasBalancer }: Setup): Promise<boolean> {
+  await waitForStart(socketOf({}), hasBalancer)
+  printMessage('the agent is up')
+  const isReady = run === undefined || (await waitAndReport({}, ['web']))
+  if (!hasBalancer) printMessage('the ring has no balancer yet')
+  if (!isReady) printMessage(await repairText())
+  return isReady
+}
+
+async function repairText(): Promise<string> {
+  const rollout = await apiRequest(socketOf({}), 'GET /v1/rollout', { service: 'web' }).catch(
+    () => undefined,
+  )
+  const { also } = (rollout?.why ?? {}) as { readonly also?: { readonly code: string } }
+  const how = `edit ${CONFIG_FILE}, then run muster apply`
+  const option = READY_OPTIONS[also?.code ?? '']
+  if (option === undefined) return `to change the command: ${how}`
+  return `to repair it: ${how}. The same setting as an option of muster init: ${option}`
+}
+
+function siteUrl({ bind, listen }: Setup): string {
+  return `http://${listen.startsWith(':') ? bind : ''}${listen}/`.replace(/:80\/$/, '/')
+}

@@ -1,0 +1,102 @@
+import { RefusedError } from '../../api/index.ts'
+import { formatCount } from '../../base/index.ts'
+import { type KeySummary, type RpcClient, RpcKeyError } from '../../serf/index.ts'
+import { readKeys } from '../options/key-input.ts'
+import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { type RpcOptions, withRpc } from '../client/rpc.ts'
+import { newKey } from '../serf/keygen.ts'
+import { formatTable, printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+interface KeysOptions extends RpcOptions {
+  readonly list?: boolean
+  readonly rotate?: boolean
+  readonly install?: string
+  readonly use?: string
+  readonly remove?: string
+}
+
+const RESULT_TEXTS = {
+  list: 'Keys, and how many nodes have each of them',
+  install: 'Successfully installed key!',
+  use: 'Successfully changed primary key!',
+  remove: 'Successfully removed key!',
+  rotate: 'All members have saved a new ring key. New hosts and containers need it: muster keys --list',
+} as const
+
+/** An answer is one packet, and can be lost. */
+const STEP_TRIES = 3
+
+type Operation = keyof typeof RESULT_TEXTS
+
+/**
+ * Lists or changes the encryption keys of all nodes. If some nodes fail, prints their errors,
+ * and the exit status is 1.
+ */
+export async function runKeys(options: KeysOptions): Promise<void> {
+  const operation = operationFrom(options)
+  const format = formatOf(options)
+  const given = operation === 'list' || operation === 'rotate' ? undefined : options[operation]
+  const [key] = given === '-' ? await readKeys(given) : [given]
+  const run = (client: RpcClient) =>
+    operation === 'rotate' ? rotate(client) : client.keys(operation, key)
+  const answer = await withRpc(options, run).catch((failure: unknown) => {
+    if (!(failure instanceof RpcKeyError)) throw failure
+    printNodeMessages(failure.answer)
+    if (format === 'json') printJson(failure.answer)
+    const advice = 'see the reasons above. All other nodes succeeded. You can repeat the command'
+    throw new RpcKeyError(`${failure.message}: ${advice}`, failure.answer)
+  })
+  printNodeMessages(answer)
+  if (format === 'json') return printJson(answer)
+  printMessage(RESULT_TEXTS[operation])
+  const rows = Object.entries(answer.keys).map(([text, count]) => [text, `[${count}/${answer.nodes}]`])
+  if (rows.length > 0) print(formatTable(rows))
+}
+
+/**
+ * Gives all members a new key, and removes all others. After an error, the members still understand
+ * each other, because each step begins only when all have done the one before.
+ * @throws RefusedError if a member has failed, RpcKeyError
+ */
+async function rotate(client: RpcClient): Promise<KeySummary> {
+  const members = await client.members()
+  const namesOf = (status: string) =>
+    members.filter(member => member.status === status).map(({ name }) => printable(name))
+  const [failed, left] = [namesOf('failed'), namesOf('left')]
+  if (failed.length > 0)
+    throw new RefusedError(
+      `the key was not changed: ${formatCount(failed.length, 'failed member')} would be locked out (${failed.join(', ')}). Wait for them, or give them up: muster force-leave NAME`,
+    )
+  const step = async (...request: Parameters<RpcClient['keys']>) => {
+    for (let tries = 1; ; tries++) {
+      try {
+        return await client.keys(...request)
+      } catch (failure) {
+        if (tries === STEP_TRIES || !(failure instanceof RpcKeyError)) throw failure
+      }
+    }
+  }
+  const oldKeys = Object.keys((await step('list')).keys)
+  const key = newKey()
+  await step('install', key)
+  const summary = await step('use', key)
+  for (const old of oldKeys) await step('remove', old)
+  if (left.length > 0)
+    printMessage(`To come back, ${left.join(', ')} will need the new key at cluster.encrypt`)
+  return summary
+}
+
+/** Prints the errors and warnings of single nodes. */
+function printNodeMessages({ messages }: KeySummary): void {
+  const rows = Object.entries(messages)
+  if (rows.length > 0) printMessage(formatTable(rows))
+}
+
+/** @throws UsageError unless exactly one operation is given */
+function operationFrom(options: KeysOptions): Operation {
+  const operations = Object.keys(RESULT_TEXTS) as Operation[]
+  const [operation, ...more] = operations.filter(name => options[name] !== undefined)
+  if (operation !== undefined && more.length === 0) return operation
+  throw new UsageError('use one of -list, -rotate, -install KEY, -use KEY and -remove KEY')
+}

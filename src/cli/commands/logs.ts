@@ -1,0 +1,134 @@
+import { AgentUnreachableError, apiRequest, NotFoundError, RefusedError } from '../../api/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { joinNames } from '../output/drain-text.ts'
+import { EXIT } from '../output/exit.ts'
+import { parseTime } from '../options/history-time.ts'
+import { aliveNodes, LogFollower } from '../client/log-follower.ts'
+import { LogPrinter, textFormat } from '../output/log-printer.ts'
+import { type HostLine, linesByTime, LogSource } from '../output/log-source.ts'
+import { formatOf, interruptSignal, printMessage } from '../output/output.ts'
+import { printable, printableLines } from '../output/table.ts'
+import { toInteger } from '../options/to-integer.ts'
+
+export interface LogsOptions extends ApiOptions {
+  readonly follow?: boolean
+  readonly since?: string
+  readonly number?: string
+  readonly everywhere?: boolean
+}
+
+/** The default of `-n` on a terminal and with `--follow`, but not with `--since`. */
+const LINES_DEFAULT = 100
+const LINES_MAX = 10_000
+/** A write for each line would double the time. */
+const LINES_PER_WRITE = 1_000
+/** With `--follow --everywhere`, a line waits so long for earlier lines of other hosts. */
+const HOLD_MS = 200
+const NO_REQUESTS = 'no requests yet; `balancer.access_log: false` switches the access log off'
+const NO_ACCESS_LOG =
+  'your template has no lines for the access log: add `log stdout format raw local0` to `global`, and `log global` to each frontend (docs/logs.md, "Requests")'
+
+/**
+ * Prints what services have written, the newest line last. With `--follow`, continues until
+ * Ctrl-C.
+ * @param service undefined: all services
+ */
+export async function runLogs(service: string | undefined, options: LogsOptions): Promise<void> {
+  const nowMs = Date.now()
+  const { since, everywhere = false, follow = false } = options
+  const sinceMs = since === undefined ? undefined : parseTime('--since', since, nowMs)
+  // `muster logs | grep` must search all lines.
+  const isShort = since === undefined && (follow || process.stdout.isTTY)
+  const defaultCount = isShort ? LINES_DEFAULT : undefined
+  const count = toInteger('number', options.number, 0, LINES_MAX) ?? defaultCount
+  const signal = interruptSignal()
+  const socket = socketOf(options)
+  const sourceOf = (node?: string) => new LogSource(socket, node, service)
+  const sources = everywhere ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf()]
+  const printer = new LogPrinter(formatFor(service, options), everywhere ? HOLD_MS : 0)
+
+  const lines = linesByTime(sources, { sinceMs, count }, signal)
+  const hasPrinted = await printOldLines(lines, count, printer)
+  if (signal.aborted) return
+  await throwIfAllFailed(sources, sourceOf, socket, signal)
+  if (!hasPrinted && count !== 0)
+    printMessage(service === 'access' ? await noRequestsText(socket) : 'no lines yet')
+  if (everywhere) await reportAbsentHosts(socket)
+  if (!follow) return reportMissing(sources)
+  const follower = new LogFollower(printer, sinceMs ?? nowMs, signal)
+  for (const source of sources) follower.add(source)
+  if (everywhere) await follower.addNewHosts(socket, sourceOf)
+  await follower.end()
+}
+
+async function noRequestsText(socket: string): Promise<string> {
+  const { balancer } = await apiRequest(socket, 'GET /v1/status')
+  return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : NO_REQUESTS
+}
+
+function formatFor(service: string | undefined, options: LogsOptions): (line: HostLine) => string {
+  if (formatOf(options) === 'json') return line => JSON.stringify(line)
+  const node = options.everywhere === true ? (['node'] as const) : []
+  return textFormat(service === undefined ? [...node, 'service'] : node)
+}
+
+/**
+ * @param count prints only the newest lines. Undefined: all
+ * @returns false if there are no lines
+ */
+async function printOldLines(
+  lines: AsyncIterable<HostLine>,
+  count: number | undefined,
+  printer: LogPrinter,
+): Promise<boolean> {
+  const pending: HostLine[] = []
+  let hasLines = false
+  for await (const line of lines) {
+    hasLines = true
+    pending.push(line)
+    if (count === undefined && pending.length === LINES_PER_WRITE) printer.print(pending.splice(0))
+  }
+  printer.print(count === undefined ? pending : pending.slice(Math.max(0, pending.length - count)))
+  return hasLines
+}
+
+/**
+ * Throws the error of the only host, or an error that all hosts have. If this host does not have
+ * the service, the error names the hosts that have it.
+ */
+async function throwIfAllFailed(
+  sources: readonly LogSource[],
+  sourceOf: (node: string) => LogSource,
+  socket: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const failures = sources.flatMap(({ failure }) => failure ?? [])
+  const fatal = failures.find(
+    one => one instanceof AgentUnreachableError || one instanceof RefusedError,
+  )
+  if (fatal !== undefined) throw fatal
+  const [failure] = failures
+  if (failure === undefined || failures.length < sources.length) return
+  if (!(failure instanceof NotFoundError) || sources.length > 1) throw failure
+  const others = (await aliveNodes(socket)).map(sourceOf)
+  await Promise.all(others.map(source => source.read({ count: 0 }, signal)))
+  const names = others.filter(source => source.failure === undefined).map(({ node = '' }) => node)
+  if (names.length === 0) throw failure
+  throw new NotFoundError(`${failure.message}. It is on ${joinNames(names)}; add --everywhere`)
+}
+
+/** Names the members that were not asked, because they have failed or left. */
+async function reportAbsentHosts(socket: string): Promise<void> {
+  const { members } = await apiRequest(socket, 'GET /v1/members')
+  const absent = members.filter(({ status }) => status !== 'alive')
+  const names = absent.map(({ name, status }) => `${printable(name)} (${status})`)
+  if (names.length > 0) printMessage(`no lines from ${joinNames(names)}`)
+}
+
+function reportMissing(sources: readonly LogSource[]): void {
+  for (const { failure } of sources) {
+    if (failure === undefined || failure instanceof NotFoundError) continue
+    printMessage(printableLines(`${failure.message}; its lines are missing`))
+    process.exitCode = EXIT.failed
+  }
+}

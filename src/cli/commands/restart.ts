@@ -1,0 +1,111 @@
+import { apiRequest } from '../../api/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { stopDeploy } from '../client/deploy-reporter.ts'
+import { findingsIn } from './doctor.ts'
+import { EXIT } from '../output/exit.ts'
+import { formatOf, interruptSignal, printJson, printMessage, report } from '../output/output.ts'
+import { printReleaseLeftOut, runRelease } from './release.ts'
+import { restartEverywhere } from './restart-everywhere.ts'
+import { type RolloutOutcome, waitForRollout } from '../client/rollout-wait.ts'
+import { printable, printableLines } from '../output/table.ts'
+import { toInteger } from '../options/to-integer.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { userName } from '../options/user-name.ts'
+
+export interface RestartOptions extends ApiOptions {
+  readonly on?: string
+  readonly everywhere?: boolean
+  readonly stop?: boolean
+  readonly atOnce?: string
+  /** Default: only with `--everywhere`. */
+  readonly release?: boolean
+  readonly wait: boolean
+}
+
+/** Replaces the running instances of a service, here, on another host, or on all hosts that run it. */
+export async function runRestart(options: RestartOptions, service: string): Promise<void> {
+  if ([options.on, options.everywhere, options.stop].filter(one => one !== undefined).length > 1)
+    throw new UsageError('give only one of --on, --everywhere and --stop')
+  // An unset shell variable must not restart this host's instance.
+  if (options.on === '') throw new UsageError('--on: the name of the host is empty')
+  if (options.atOnce !== undefined && options.everywhere !== true)
+    throw new UsageError('--at-once is for --everywhere')
+  if (options.everywhere === true) {
+    if (!options.wait) throw new UsageError('--everywhere waits for each host; leave out --no-wait')
+    const atOnce = toInteger('at-once', options.atOnce ?? '1', 1, 100)
+    return await restartEverywhere(options, service, atOnce)
+  }
+  const socket = socketOf(options)
+  if (options.stop === true) {
+    await stopDeploy(socket, service)
+    const sentence = `the deploy of ${printable(service)} stops: the current host finishes, and no other begins`
+    return report(options, sentence, { service })
+  }
+  const host = options.on === undefined ? {} : { node: options.on }
+  if (options.release === true && !(await runRelease({ ...host, socket, service }, interruptSignal())))
+    return
+  const { services } = await apiRequest(socket, 'GET /v1/status', host).catch(() => ({ services: [] }))
+  const instances = services.filter(({ name }) => name === service)
+  await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userName() })
+  if (options.release === undefined && instances.some(one => one.hasRelease))
+    printReleaseLeftOut(service)
+  if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })
+  if (await waitAndReport(options, [service], host)) return
+  await warnIfPoolIsEmpty(
+    socket,
+    instances.flatMap(({ pool }) => pool ?? []),
+  )
+}
+
+/**
+ * Waits for each service. The exit status is 1 if one does not get ready.
+ * @param host default: this one
+ * @returns true if all are ready
+ */
+export async function waitAndReport(
+  options: ApiOptions,
+  services: readonly string[],
+  host: { readonly node?: string } = {},
+): Promise<boolean> {
+  const signal = interruptSignal()
+  const outcomes: RolloutOutcome[] = []
+  for (const service of services) {
+    const outcome = await waitForRollout({ ...host, socket: socketOf(options), service }, signal)
+    outcomes.push(outcome)
+    if (signal.aborted) break
+    if (formatOf(options) === 'text')
+      printMessage(outcomeText(printable(host.node ?? service), outcome))
+  }
+  if (formatOf(options) === 'json') printJson({ services: outcomes })
+  if (signal.aborted) printMessage('interrupted; the restart goes on: muster status shows it')
+  const areReady = outcomes.every(({ state }) => state === 'done')
+  if (!areReady) process.exitCode = EXIT.failed
+  return areReady
+}
+
+/** Says after a failed restart that users are affected, if one of the service's pools has no server left. */
+export async function warnIfPoolIsEmpty(socket: string, pools: readonly string[]): Promise<void> {
+  const report = await apiRequest(socket, 'GET /v1/why').catch(() => undefined)
+  const findings = report === undefined ? [] : findingsIn(report).details
+  const empty = findings.find(({ code, about }) => code === 'pool-empty' && pools.includes(about))
+  if (empty === undefined) return
+  printMessage(
+    `users are affected: pool ${printable(empty.about)} has no server in traffic. To keep the old version until a new one is ready, set \`port: auto\``,
+  )
+}
+
+/** @param name the service, or its host if the command is about other hosts */
+export function outcomeText(name: string, outcome: RolloutOutcome): string {
+  const { state, sentence, why, output, service } = outcome
+  if (state === 'done') return `${name}: ${printable(sentence)}`
+  if (state === 'stuck') {
+    const hint = why.code === 'turn-waits' ? '. To replace it anyway, run the command again' : ''
+    return `${name} has waited for a minute: ${printable(sentence)}${hint}`
+  }
+  const lines = output.map(line => `  ${printableLines(line)}`)
+  return [
+    `${name} failed: ${printable(sentence)}`,
+    ...lines,
+    `To see more: muster why ${service}`,
+  ].join('\n')
+}

@@ -1,0 +1,120 @@
+import {
+  type AgentStatus,
+  apiRequest,
+  type CertificateReport,
+  headlineOf,
+  type Verdict,
+} from '../../api/index.ts'
+import { formatAge, messageOf } from '../../base/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { drainsText } from '../output/drain-text.ts'
+import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { formatTable, printable, printableLines, withoutQuoted } from '../output/table.ts'
+
+/** The time limit for the answer of the balancers. */
+const DRAINS_MS_MAX = 3_000
+
+export async function runStatus(options: ApiOptions): Promise<void> {
+  const format = formatOf(options)
+  const socket = socketOf(options)
+  const status = await apiRequest(socket, 'GET /v1/status')
+  // The status is shown even if no balancer answers.
+  const { verdict } = await apiRequest(socket, 'GET /v1/harm').catch(() => ({ verdict: undefined }))
+  if (format === 'json') return printJson({ verdict, ...status })
+  print([verdict && verdictText(verdict), statusText(status)].filter(Boolean).join('\n\n'))
+  // A balancer's table of servers already shows the drains.
+  if (status.balancer === undefined) await printOwnDrains(socket, status.node)
+}
+
+/** Returns the headline, and below it the details. */
+function verdictText(verdict: Verdict): string {
+  const { harm, users, detail, sinceMs } = verdict
+  const isAllWell = users === '' || sinceMs === undefined
+  const began = isAllWell ? '' : `It began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
+  const lines = [`${headlineOf(verdict)} (harm: ${harm})`, `${began} ${detail}`.trim()]
+  return lines.filter(Boolean).map(printable).join('\n')
+}
+
+/** Asks the balancers whether an operator has drained this node. */
+async function printOwnDrains(socket: string, server: string): Promise<void> {
+  const signal = AbortSignal.timeout(DRAINS_MS_MAX)
+  const list = await apiRequest(socket, 'GET /v1/drains', { server }, signal).catch(
+    (failure: unknown) =>
+      printMessage(printable(`cannot find out whether this host is drained: ${messageOf(failure)}`)),
+  )
+  if (list === undefined || list.drains.length === 0) return
+  print(`\nThis host is drained. To undo: muster drain --undo ${server}\n${drainsText(list)}`)
+}
+
+export function statusText(status: AgentStatus): string {
+  const { node, version, pid, services, balancer, findings, warnings = [] } = status
+  const counts = Object.entries(status.members).filter(([, count]) => count > 0)
+  const memberCounts = counts.map(([state, count]) => `${count} ${state}`).join(', ')
+  const parts = [`node ${node}  muster ${version}  pid ${pid}  members: ${memberCounts}`]
+  if (services.length > 0) {
+    const rows = services.map(one => [one.name, one.state, String(one.pid ?? '-'), one.reason ?? ''])
+    parts.push(formatTable([['SERVICE', 'STATE', 'PID', 'REASON'], ...rows]))
+  }
+  if (balancer !== undefined) parts.push(...balancerParts(balancer))
+  // Newer agents send `findings`, and include the advice in `warnings`.
+  const advice = findings === undefined ? (balancer?.advice ?? []) : []
+  if (advice.length > 0) parts.push(advice.map(one => `advice: ${one}`).join('\n'))
+  if (warnings.length > 0)
+    parts.push(
+      withoutQuoted(warnings)
+        .map(one => `warning: ${one}`)
+        .join('\n'),
+    )
+  return printableLines(parts.join('\n\n')).trimEnd()
+}
+
+function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[] {
+  const { haproxy, pools, certificates = [], guards = [], drifts = [] } = balancer
+  const pid = haproxy.pid === undefined ? '' : `  pid ${haproxy.pid}`
+  const parts = [
+    `haproxy ${haproxy.version ?? ''}  ${haproxy.state}${pid}  reloads: ${haproxy.reloads}`,
+  ]
+  for (const worker of haproxy.oldWorkers ?? []) {
+    const seconds = Math.round(worker.ageMs / 1_000)
+    parts.push(`old worker pid ${worker.pid}: ${worker.sessions} connections, started ${seconds} s ago`)
+  }
+  const rows = pools.flatMap(({ name: pool, servers, staticServers = [] }) => {
+    if (servers.length + staticServers.length === 0)
+      return [[pool, '-', '-', 'empty', '-', 'no member serves this pool']]
+    const reason = 'in the template; no member has this address'
+    const all = [
+      ...servers,
+      ...staticServers.map(server => ({ ...server, reason, sessions: undefined })),
+    ]
+    return all.map(one => [
+      pool,
+      one.name,
+      one.address,
+      one.state,
+      String(one.sessions ?? '-'),
+      one.reason,
+    ])
+  })
+  parts.push(formatTable([['POOL', 'SERVER', 'ADDRESS', 'STATE', 'SESSIONS', 'REASON'], ...rows]))
+  for (const { name, retries = 0, waiting = 0 } of pools) {
+    if (waiting > 0) parts.push(`pool ${name}: ${waiting} requests wait for a server`)
+    if (retries > 0)
+      parts.push(`pool ${name}: ${retries} requests were retried since the last start or reload`)
+  }
+  if (certificates.length > 0) parts.push(certificateTable(certificates))
+  const notes = [...guards.map(one => `guard: ${one}`), ...drifts.map(one => `drift: ${one}`)]
+  if (notes.length > 0) parts.push(notes.join('\n'))
+  return parts
+}
+
+function certificateTable(certificates: readonly CertificateReport[]): string {
+  const timeText = (time: string | undefined) =>
+    time === undefined ? '-' : `${time.slice(0, 16).replace('T', ' ')} UTC`
+  const rows = certificates.map(({ name, until, renewal, balancers }) => [
+    name,
+    timeText(until),
+    timeText(renewal),
+    balancers.join(', ') || '-',
+  ])
+  return formatTable([['CERTIFICATE', 'VALID UNTIL', 'RENEWAL', 'ON'], ...rows])
+}

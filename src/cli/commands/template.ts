@@ -1,0 +1,34 @@
+import { loadConfig } from '../../config/index.ts'
+import { formatOf, type OutputOptions, print, printJson } from '../output/output.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export interface TemplateOptions extends OutputOptions {
+  readonly data?: boolean
+  readonly configFile?: string
+}
+
+const HEAD = `# Everything that a template can use. Write {{node.name}} for a value, and for a list:
+#   {{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}
+# The member "example" stands for those of your cluster.`
+
+/** Prints a built-in template, or the data that templates get. Needs no agent. */
+export async function runTemplate(options: TemplateOptions, name = 'slots'): Promise<void> {
+  if (options.data === true) return printData(options)
+  if (name !== 'slots' && name !== 'named')
+    throw new UsageError(`there is no built-in template "${name}"; there are slots and named`)
+  const { builtInTemplate } = await import('../../agent/balancer/templates.ts')
+  const template = await builtInTemplate(name)
+  if (formatOf(options) === 'json') printJson({ name, template })
+  else print(template.trimEnd())
+}
+
+async function printData(options: TemplateOptions): Promise<void> {
+  const { configFile: path } = options
+  const files = path === undefined ? [] : [{ kind: 'file', path } as const]
+  const { templateValues } = await import('../../agent/balancer/templates.ts')
+  const values = await templateValues(loadConfig({ files, env: process.env }))
+  if (formatOf(options) === 'json') return printJson(values)
+  const { stringify } = await import('yaml')
+  const pool = 'the same pools by name: {{#each pool.web.servers}}'
+  print(`${HEAD}\n${stringify(Object.assign({}, values, { pool }), { lineWidth: 0 }).trimEnd()}`)
+}

@@ -1,0 +1,105 @@
+import { apiRequest, NotFoundError, type SiteMoment } from '../../api/index.ts'
+import { messageOf, sleep, systemClock } from '../../base/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { balancersAmong } from '../client/deploy-reporter.ts'
+import { formatOf, interruptSignal, print, printJson, usesColour } from '../output/output.ts'
+import { lineText, type Size, silenceLines, siteLines, sourceText } from '../output/top-text.ts'
+
+const POLL_MS = 1_000
+/** A frozen agent must not leave old figures on the screen for long. */
+const ANSWER_MS_MAX = 3_000
+const UNLIMITED: Size = { columns: Number.POSITIVE_INFINITY, rows: Number.POSITIVE_INFINITY }
+
+/** Takes the second screen and hides the cursor. Lines do not wrap, because some characters are wide. */
+const ENTER = '\u001b[?1049h\u001b[?25l\u001b[?7l'
+const LEAVE = '\u001b[?7h\u001b[?25h\u001b[?1049l'
+const CTRL_C = '\u0003'
+
+/** Shows the figures of the dashboard until q or Ctrl-C. Without a terminal, prints them once. */
+export async function runTop(options: ApiOptions): Promise<void> {
+  const socket = socketOf(options)
+  const moment = await askSite(socket)
+  if (formatOf(options) === 'json') return printJson(moment)
+  if (process.stdout.isTTY && process.env['TERM'] !== 'dumb') return await watch(socket, moment)
+  const lines = [...siteLines(moment, UNLIMITED), { text: '' }, { text: sourceText(moment) }]
+  print(lines.map(line => lineText(line, UNLIMITED.columns, false)).join('\n'))
+}
+
+async function watch(socket: string, first: SiteMoment): Promise<void> {
+  let moment = first
+  let problem: string | undefined
+  const draw = () => process.stdout.write(screenText(moment, problem))
+  const quit = new AbortController()
+  interruptSignal().addEventListener('abort', () => quit.abort())
+  using _terminal = takeTerminal(draw, () => quit.abort())
+  while (!quit.signal.aborted) {
+    draw()
+    try {
+      await sleep(systemClock, POLL_MS, quit.signal)
+      moment = await askSite(socket, moment.site.node, quit.signal)
+      problem = undefined
+    } catch (failure) {
+      problem = messageOf(failure)
+    }
+  }
+}
+
+function screenText(moment: SiteMoment, problem: string | undefined): string {
+  const size = { columns: process.stdout.columns || 80, rows: (process.stdout.rows || 24) - 1 }
+  const lines = problem === undefined ? siteLines(moment, size) : silenceLines(problem, moment, size)
+  const footer = {
+    text: problem === undefined ? `q ends. ${sourceText(moment)}` : 'q ends.',
+    style: 'faint',
+  } as const
+  const body = Array.from({ length: size.rows }, (_, row) => lines[row] ?? { text: '' })
+  // Each row is erased and written by itself, so that the screen does not flicker.
+  return [...body, footer]
+    .map((line, row) => `\u001b[${row + 1}H\u001b[2K${lineText(line, size.columns, usesColour())}`)
+    .join('')
+}
+
+function takeTerminal(onResize: () => void, onQuit: () => void): Disposable {
+  const { stdin, stdout } = process
+  const onKeys = (keys: Buffer) => {
+    if (['q', 'Q', CTRL_C].some(key => keys.includes(key))) onQuit()
+  }
+  if (stdin.isTTY) stdin.setRawMode(true).on('data', onKeys)
+  stdout.on('resize', onResize).write(ENTER)
+  return {
+    [Symbol.dispose]() {
+      stdout.off('resize', onResize).write(LEAVE)
+      if (stdin.isTTY) stdin.setRawMode(false).off('data', onKeys).pause()
+    },
+  }
+}
+
+/**
+ * Asks this agent, or else one balancer after the other.
+ * @param preferred the balancer that has answered last. Each one has figures of its own
+ */
+async function askSite(socket: string, preferred?: string, quit?: AbortSignal): Promise<SiteMoment> {
+  const ask = async <K extends 'GET /v1/site' | 'GET /v1/members'>(endpoint: K, query = {}) => {
+    const timeout = AbortSignal.timeout(ANSWER_MS_MAX)
+    const signal = quit === undefined ? timeout : AbortSignal.any([quit, timeout])
+    return await apiRequest(socket, endpoint, query, signal).catch((failure: unknown) => {
+      throw timeout.aborted
+        ? new Error(`the agent gives no answer in ${ANSWER_MS_MAX / 1_000} s`)
+        : failure
+    })
+  }
+  try {
+    return await ask('GET /v1/site')
+  } catch (failure) {
+    if (!(failure instanceof NotFoundError)) throw failure
+  }
+  const balancers = balancersAmong((await ask('GET /v1/members')).members)
+  let problem = 'this host is not a balancer, and hears none'
+  for (const node of balancers.toSorted((a, b) => Number(b === preferred) - Number(a === preferred))) {
+    try {
+      return await ask('GET /v1/site', { node })
+    } catch (failure) {
+      problem = `cannot ask ${node}: ${messageOf(failure)}`
+    }
+  }
+  throw new NotFoundError(`${problem}. Run muster top on ${balancers.join(' or ') || 'a balancer'}`)
+}

@@ -1,0 +1,58 @@
+import { apiRequest, type WhyEvidence, type WhyFact, type WhyReport } from '../../api/index.ts'
+import { formatAge } from '../../base/index.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { joinNames } from '../output/drain-text.ts'
+import { EXIT } from '../output/exit.ts'
+import { historyTable } from './history.ts'
+import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { formatTable, printable } from '../output/table.ts'
+
+/**
+ * Prints the answer to `muster why`: one sentence, then the evidence. The exit status is 1 if
+ * something is wrong.
+ * @param what a name or an address; default: this node
+ */
+export async function runWhy(what: string | undefined, options: ApiOptions): Promise<void> {
+  const isJson = formatOf(options) === 'json'
+  const query = what === undefined ? {} : { what }
+  const report = await apiRequest(socketOf(options), 'GET /v1/why', query)
+  if (report.verdict.severity === 'wrong') process.exitCode = EXIT.failed
+  if (isJson) return printJson(report)
+  print(whyText(report, Date.now()))
+  if (report.silent.length > 0) printMessage(`no answer from ${joinNames(report.silent)}`)
+}
+
+export function whyText({ verdict, also, evidence, records }: WhyReport, nowMs: number): string {
+  const parts = [printable(verdict.sentence)]
+  // `-` marks what is wrong, and `+` all other findings.
+  const others = also
+    .filter(one => !verdict.sentence.includes(one.sentence))
+    .map(one => `  ${one.severity === 'wrong' ? '-' : '+'} ${printable(one.sentence)}`)
+  if (others.length > 0) parts.push(['and also:', ...others].join('\n'))
+  parts.push(...evidence.map(evidenceText))
+  if (records.length > 0) parts.push(historyTable(records, nowMs))
+  return parts.join('\n\n')
+}
+
+function evidenceText({ from, about, seenBy, facts }: WhyEvidence): string {
+  const rows = Object.entries(facts).flatMap(([key, fact]) =>
+    factLines(key, fact).map((line, index) => [index === 0 ? `  ${labelOf(key)}` : '', line]),
+  )
+  return `${from}: ${printable(about)}, as ${printable(seenBy)} sees it\n${formatTable(rows)}`
+}
+
+/**
+ * Turns the name of a fact into words: `checkTookMs` → `check took`,
+ * `errors5xx` → `errors 5xx`.
+ */
+function labelOf(key: string): string {
+  const name = key.replace(/Ms$/, '')
+  return name.replaceAll(/[A-Z]|(?<=[a-z])\d/g, start => ` ${start.toLowerCase()}`)
+}
+
+function factLines(key: string, fact: WhyFact): readonly string[] {
+  if (typeof fact === 'object') return fact
+  if (typeof fact === 'boolean') return [fact ? 'yes' : 'no']
+  if (typeof fact === 'string' || !key.endsWith('Ms')) return [String(fact)]
+  return [fact < 1000 ? `${fact} ms` : formatAge(fact)] // `formatAge` rounds to seconds
+}

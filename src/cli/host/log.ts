@@ -1,0 +1,125 @@
+import pino from 'pino'
+import type { AgentConfig } from '../../config/index.ts'
+import { hideSecretsInJson, type Log } from '../../base/index.ts'
+import { localIso } from '../output/local-time.ts'
+import type { LogOutput } from '../serf/console.ts'
+import { CONTROL_CHARACTERS } from '../output/table.ts'
+
+type Level = AgentConfig['log']['level']
+
+export interface ProcessLog extends Log {
+  readonly lines: LogLines
+  /** Sets the level of this log and all its children. */
+  setLevel(level: Level): void
+}
+
+/**
+ * Makes the logger of the process. Writes one line for each record to standard error, as JSON
+ * or as text in Serf's form. If nobody reads standard error any more, lines are lost and the
+ * agent continues.
+ * @param writeToSyslog gets every record that is printed, with its level
+ */
+export function createLog(
+  config: Pick<AgentConfig['log'], 'level' | 'format'>,
+  output: LogOutput = process.stderr,
+  writeToSyslog?: (level: number, record: string) => void,
+): ProcessLog {
+  output.on('error', () => undefined) // without a reader, lines are lost
+  const lines = new LogLines()
+  let minimumLevel = pino.levels.values[config.level] ?? 0
+  const destination = {
+    [Symbol.for('pino.metadata')]: true, // pino then sets `lastLevel` before each `write`
+    lastLevel: 0,
+    write(written: string) {
+      const record = `${hideSecretsInJson(written.trimEnd())}\n`
+      lines.add(record)
+      if (this.lastLevel < minimumLevel) return
+      output.write(config.format === 'text' ? `${formatRecord(record)}\n` : record)
+      writeToSyslog?.(this.lastLevel, record)
+    },
+  }
+  // pino gets the lowest level, because `muster monitor` can show lines that are not printed.
+  const options = { level: 'trace', base: null, timestamp: pino.stdTimeFunctions.epochTime }
+  const setLevel = (level: Level) => {
+    minimumLevel = pino.levels.values[level] ?? 0
+  }
+  return Object.assign(pino(options, destination) as unknown as Log, { lines, setLevel })
+}
+
+/** Serf keeps the same number of lines for `serf monitor`. */
+const LINES_KEPT = 512
+const CHARS_KEPT = 1024 * 1024
+
+/** Stores the newest records of all levels. Formats them only when somebody reads them. */
+export class LogLines {
+  readonly #records: string[] = []
+  readonly #listeners = new Set<(line: string) => void>()
+  #chars = 0
+
+  add(record: string): void {
+    this.#records.push(record)
+    this.#chars += record.length
+    while (this.#records.length > LINES_KEPT || this.#chars > CHARS_KEPT) {
+      this.#chars -= this.#records.shift()?.length ?? 0
+    }
+    if (this.#listeners.size === 0) return
+    const line = formatRecord(record)
+    for (const listener of this.#listeners) listener(line)
+  }
+
+  /** Returns the lines, oldest first. */
+  recent(): string[] {
+    return this.#records.map(formatRecord)
+  }
+
+  onLine(listener: (line: string) => void): () => void {
+    this.#listeners.add(listener)
+    return () => void this.#listeners.delete(listener)
+  }
+}
+
+const LEVELS: Readonly<Record<number, string>> = {
+  10: 'TRACE',
+  20: 'DEBUG',
+  30: 'INFO',
+  40: 'WARN',
+  50: 'ERR',
+  60: 'ERR',
+}
+
+/**
+ * Formats a record like Serf 0.10, in local time:
+ * `2026/11/21 09:34:47 [INFO] serf: text a=b`.
+ */
+export function formatRecord(json: string): string {
+  const { level, time, ...content } = JSON.parse(json) as Record<string, unknown>
+  const date = localIso(Number(time)).slice(0, 19).replaceAll('-', '/').replace('T', ' ')
+  return `${date} [${LEVELS[Number(level)] ?? 'INFO'}] ${contentText(content)}`
+}
+
+/** Formats a record without date and level, which syslog adds itself: `serf: text a=b`. */
+export function messageText(json: string): string {
+  const { level: _level, time: _time, ...content } = JSON.parse(json) as Record<string, unknown>
+  return contentText(content)
+}
+
+/** The field `room` names the component that logged the record. */
+function contentText({ msg, room: component, service, ...fields }: Record<string, unknown>): string {
+  const source = service === undefined ? String(component ?? 'agent') : `service ${String(service)}`
+  const fieldTexts = Object.entries(fields).map(([key, value]) => ` ${key}=${fieldText(value)}`)
+  return escapeControlCharacters(`${source}: ${String(msg ?? '')}${fieldTexts.join('')}`)
+}
+
+function fieldText(value: unknown): string {
+  if (typeof value === 'string' && /^[^\s"=\p{Cc}]+$/u.test(value)) return value
+  return JSON.stringify(value) ?? 'undefined'
+}
+
+/** A service's output must not fake log lines, move the cursor or reverse the text. */
+function escapeControlCharacters(text: string): string {
+  return text.replace(CONTROL_CHARACTERS, char => {
+    if (char === '\t') return ' '
+    const code = char.charCodeAt(0).toString(16)
+    return code.length > 2 ? `\\u${code.padStart(4, '0')}` : `\\x${code.padStart(2, '0')}`
+  })
+}

@@ -1,0 +1,112 @@
+import type { Agent } from '../../agent/agent.ts'
+import { isMainOfContainer, type Log } from '../../base/index.ts'
+import { isRestartOfUnit } from './systemd.ts'
+
+/**
+ * Handles the signals of the process, from before the start of the agent until its end:
+ * - SIGTERM and SIGINT make the agent drain, leave and stop. A second signal stops it at once.
+ * - SIGTERM for `systemctl restart` is a handover, after which the next agent restarts the services
+ *   one by one. Otherwise, a restart of the only balancer would interrupt the site.
+ * - SIGUSR2 starts a handover: only the agent ends. Services and HAProxy keep running.
+ * - SIGHUP reloads the configuration. If the agent is still starting, the reload follows the
+ *   start.
+ *
+ * A signal that ends the agent also aborts a start that is not finished.
+ */
+export class Signals {
+  /** The exit status of the process: 1 if the agent failed to end properly. */
+  exitCode = 0
+  readonly #log: Log
+  readonly #skipsLeaveOnInterrupt: boolean
+  readonly #startAborter = new AbortController()
+  /** Aborted by a second signal during the start. The started services then end at once. */
+  readonly #forceAborter = new AbortController()
+  /** Tells `startAgent` about signals that come during the start. */
+  readonly startupAbort = {
+    signal: this.#startAborter.signal,
+    forceStop: this.#forceAborter.signal,
+    keepsServices: false, // true after SIGUSR2
+  }
+  /** `#agent` and `#reload` are undefined until the agent is up. */
+  #agent: Agent | undefined
+  #reload: (() => void) | undefined
+  #endSignalCount = 0
+  /** True if the agent leaves the cluster when it ends. */
+  #mustLeave = true
+  #hasPendingReload = false
+
+  constructor(log: Log, skipsLeaveOnInterrupt: boolean) {
+    this.#log = log
+    this.#skipsLeaveOnInterrupt = skipsLeaveOnInterrupt
+    process.on('SIGTERM', name => void this.#terminate(name)).on('SIGINT', name => this.#end(name))
+    process.on('SIGUSR2', () => this.#handOver())
+    process.on('SIGHUP', () => {
+      if (this.#reload === undefined) this.#hasPendingReload = true
+      else this.#reload()
+    })
+    // Serf prints metrics on SIGUSR1, so users may send it. Without a handler, Node would open
+    // its debugger to all local users.
+    process.on('SIGUSR1', () => log.info({}, 'SIGUSR1 prints no metrics; use muster status'))
+  }
+
+  /** Must be called when the agent is up. Handles the signals that came during the start. */
+  attach(agent: Agent, reload: () => void): void {
+    this.#agent = agent
+    this.#reload = reload
+    const mustEnd = this.#startAborter.signal.aborted // by a signal during the start
+    if (mustEnd && this.startupAbort.keepsServices) this.#handleFailure(agent.handover())
+    else if (mustEnd) this.#handleFailure(agent.stop({ leave: this.#mustLeave }))
+    // A repeated call of `stop` ends the agent at once.
+    if (this.#forceAborter.signal.aborted) this.#handleFailure(agent.stop({ leave: false }))
+    if (this.#hasPendingReload) reload()
+  }
+
+  /** Must be called before the next agent of this process starts. */
+  detach(): void {
+    this.#agent = undefined
+    this.#reload = undefined
+    this.#hasPendingReload = false
+  }
+
+  async #terminate(name: NodeJS.Signals): Promise<void> {
+    const agent = this.#agent
+    if (agent === undefined || this.#endSignalCount > 0 || !(await isRestartOfUnit()))
+      return this.#end(name)
+    this.#log.info(
+      {},
+      'systemd restarts the agent; HAProxy and services run on, and the next agent restarts the services',
+    )
+    this.#handleFailure(agent.handover({ restartServices: true }))
+  }
+
+  #end(name: NodeJS.Signals): void {
+    const isFirst = this.#endSignalCount++ === 0
+    const message = isFirst
+      ? 'caught a signal; the agent drains and stops. A second signal stops it at once'
+      : 'caught a second signal; stopping now'
+    this.#log.info({ signal: name }, message)
+    const skipsLeave = name === 'SIGINT' && this.#skipsLeaveOnInterrupt
+    this.#mustLeave = isFirst && !skipsLeave
+    if (this.#agent !== undefined)
+      return this.#handleFailure(this.#agent.stop({ leave: this.#mustLeave }))
+    this.#startAborter.abort(new Error(`${name} came before the agent was up`))
+    if (!isFirst) this.#forceAborter.abort()
+  }
+
+  #handOver(): void {
+    if (isMainOfContainer())
+      return this.#log.warn({}, 'SIGUSR2 does nothing here: the container would end with the agent')
+    this.#log.info({}, 'caught SIGUSR2; handing over')
+    if (this.#agent !== undefined) return this.#handleFailure(this.#agent.handover())
+    // After SIGTERM or SIGINT, the services are already being stopped.
+    if (!this.#startAborter.signal.aborted) this.startupAbort.keepsServices = true
+    this.#startAborter.abort(new Error('SIGUSR2 came before the agent was up'))
+  }
+
+  #handleFailure(ending: Promise<void>): void {
+    ending.catch((error: unknown) => {
+      this.exitCode = 1
+      this.#log.error({ error: String(error) }, 'the agent failed to end properly')
+    })
+  }
+}

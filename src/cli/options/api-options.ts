@@ -1,0 +1,30 @@
+import { reasonProblem } from '../../api/index.ts'
+import type { OutputOptions } from '../output/output.ts'
+import { defaultSocket } from './standard-dirs.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+/** The options of the commands that use the agent's HTTP API. */
+export interface ApiOptions extends OutputOptions {
+  readonly socket?: string
+}
+
+export function socketOf(options: ApiOptions): string {
+  return options.socket ?? defaultSocket(process.env)
+}
+
+interface ReasonOptions {
+  readonly force?: boolean
+  readonly reason?: string
+}
+
+/**
+ * Returns `--force` and `--reason` as parameters of a request.
+ * @throws UsageError if the reason is invalid, or missing with `--force`
+ */
+export function reasonParams({ force, reason }: ReasonOptions): Record<string, string> {
+  if (force === true && reason === undefined)
+    throw new UsageError('--force needs a reason for the journal: --force --reason "why"')
+  const problem = reasonProblem(reason)
+  if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
+  return { ...(force === true ? { force: '1' } : {}), ...(reason === undefined ? {} : { reason }) }
+}

@@ -1,0 +1,37 @@
+import { text } from 'node:stream/consumers'
+import { systemWorld } from '../../config/drivers/world.ts'
+import { messageOf } from '../../base/index.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export interface KeyOptions {
+  readonly key?: string | undefined
+  readonly keyFile?: string | undefined
+}
+
+/**
+ * Returns the keys of `--key-file`, else that of `--key`. The file has the ring key and, for a
+ * balancer, the balancer key. @throws UsageError
+ */
+export async function givenKeys({ key, keyFile }: KeyOptions) {
+  if (key !== undefined && keyFile !== undefined)
+    throw new UsageError('use --key or --key-file, not both')
+  const [ringKey, balancerKey] = keyFile === undefined ? [key] : await readKeys(keyFile)
+  return { key: ringKey, balancerKey }
+}
+
+/**
+ * Reads keys that must not be on a command line, where each local user can see them.
+ * @param path `-`: the standard input
+ * @throws UsageError
+ */
+export async function readKeys(path: string): Promise<string[]> {
+  const name = path === '-' ? 'the standard input' : path
+  try {
+    const content = path === '-' ? await text(process.stdin) : systemWorld.readText(path)
+    const keys = content.match(/\S+/g)
+    if (keys === null) throw new Error('it is empty')
+    return keys
+  } catch (failure) {
+    throw new UsageError(`cannot read a key from ${name}: ${messageOf(failure)}`)
+  }
+}

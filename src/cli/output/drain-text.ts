@@ -1,0 +1,47 @@
+import type { DrainList, DrainReport } from '../../api/index.ts'
+import { formatAge, formatCount } from '../../base/index.ts'
+import { formatTable, printable } from './table.ts'
+
+/** Says why a drain is not done, for example `12 sessions left on lb-1, oldest 3 m`. */
+export function progressText(drain: DrainReport): string {
+  const { balancers, sessions, oldestMs, heldBack: poolWithSuspendedDrain, silent } = drain
+  const namesOf = (some: DrainReport['balancers']) => joinNames(some.map(({ name }) => name))
+  const withSessions = namesOf(balancers.filter(one => one.sessions > 0))
+  const withCookies = namesOf(balancers.filter(one => one.bound && one.sessions === 0))
+  const withNewClients = namesOf(balancers.filter(one => one.open))
+  // Balancers in `withNewClients` are not repeated here.
+  const unconfirmed = namesOf(balancers.filter(one => !one.confirmed && !one.open))
+  const oldest = oldestMs === undefined ? '' : `, oldest ${formatAge(oldestMs)}`
+  const parts: string[] = []
+  if (withSessions !== '')
+    parts.push(`${formatCount(sessions, 'session')} left on ${withSessions}${oldest}`)
+  if (withCookies !== '') parts.push(`clients with a session cookie still come through ${withCookies}`)
+  // New clients are expected while the drain is suspended, so one of these texts is enough.
+  if (poolWithSuspendedDrain !== undefined)
+    parts.push(`stays in traffic until pool ${poolWithSuspendedDrain} has another live server`)
+  else if (withNewClients !== '') parts.push(`still gets new clients on ${withNewClients}`)
+  if (unconfirmed !== '') parts.push(`not confirmed by ${unconfirmed}`)
+  if (silent.length > 0) parts.push(`no answer from ${joinNames(silent)}`)
+  return parts.length === 0 ? 'nothing left' : parts.join('; ')
+}
+
+export function drainsText({ drains, silent }: DrainList): string {
+  const rows = drains.map(one => {
+    const isSuspended = one.heldBack !== undefined
+    const suspension = isSuspended ? 'in traffic: its pool has no other live server' : ''
+    const reason = [one.reason, suspension].filter(Boolean).join('; ')
+    const since = one.since.slice(0, 19).replace('T', ' ')
+    const oldest = one.oldestMs === undefined ? '-' : formatAge(one.oldestMs)
+    return [one.server, one.pool ?? 'all', one.by, since, String(one.sessions), oldest, reason]
+  })
+  const header = ['SERVER', 'POOL', 'BY', 'SINCE (UTC)', 'LEFT', 'OLDEST', 'REASON']
+  const table = rows.length === 0 ? 'nothing is drained' : formatTable([header, ...rows])
+  return silent.length === 0 ? table : `${table}\n\nno answer from ${joinNames(silent)}`
+}
+
+/** Joins names, as in `lb-1, lb-2 and lb-3`. */
+export function joinNames(names: readonly string[]): string {
+  const shown = names.map(printable)
+  const last = shown.at(-1) ?? ''
+  return shown.length < 2 ? last : `${shown.slice(0, -1).join(', ')} and ${last}`
+}

@@ -1,0 +1,73 @@
+import { constants } from 'node:os'
+import type { Agent } from '../../agent/agent.ts'
+import { hideSecrets, messageOf } from '../../base/index.ts'
+import { printableLines } from './table.ts'
+
+export const EXIT = {
+  ok: 0,
+  failed: 1,
+  usage: 2,
+  unreachable: 3,
+  refused: 4,
+  timedOut: 5,
+  /** `plan --detailed-exitcode` found changes. Terraform uses 2, which is `usage` here. */
+  changes: 6,
+} as const
+
+/** Codes of errors that the user must correct in the command line or the configuration. */
+const USAGE_ERRORS: ReadonlySet<string> = new Set([
+  'CONFIG_INVALID',
+  'CLI_USAGE',
+  'SERF_TAGS_TOO_LARGE',
+  'API_LISTEN',
+  'BALANCER_CONFIG',
+  'BALANCER_TEMPLATE',
+  'BALANCER_BIND',
+  'BALANCER_CONFIG_REFUSED',
+])
+
+export function exitCodeOf(thrown: unknown): number {
+  const code = codeOf(thrown)
+  if (USAGE_ERRORS.has(code) || isInvalidRequest(thrown)) return EXIT.usage
+  if (code === 'AGENT_UNREACHABLE' || code === 'RPC_UNREACHABLE') return EXIT.unreachable
+  if (code === 'API_REFUSED') return EXIT.refused
+  if (code === 'RPC_TIMED_OUT') return EXIT.timedOut
+  return EXIT.failed
+}
+
+/** Returns the status of a program as a shell does: after a signal, 128 and the signal's number. */
+export function statusAfter(reason: NonNullable<Agent['failure']>): number {
+  if (reason.code === 'killed') return 128 + (constants.signals[reason.signal as NodeJS.Signals] ?? 0)
+  return reason.code === 'exited' ? (reason.status ?? EXIT.failed) : EXIT.failed
+}
+
+/**
+ * True if the agent has answered that the request is invalid (HTTP status 400) or too long (414),
+ * or that the configuration is wrong (422).
+ */
+function isInvalidRequest(thrown: unknown): boolean {
+  const status = thrown instanceof Error && 'status' in thrown ? thrown.status : undefined
+  return codeOf(thrown) === 'API_ANSWER' && [400, 414, 422].includes(status as number)
+}
+
+/** Advice for errors whose own messages contain no advice. */
+const HINTS: Readonly<Record<string, string>> = {
+  RPC_AUTH: "give the agent's key with -rpc-auth or in SERF_RPC_AUTH",
+  RPC_CLOSED:
+    "the agent has ended, or the request was invalid, for example its filter. See the agent's log",
+}
+
+export function errorText(thrown: unknown): string {
+  const hint = HINTS[codeOf(thrown)]
+  const message = messageOf(thrown).trimEnd()
+  return hint === undefined ? message : `${message}: ${hint}`
+}
+
+export function fail(thrown: unknown): void {
+  process.stderr.write(`muster: ${printableLines(hideSecrets(errorText(thrown)))}\n`)
+  process.exitCode = exitCodeOf(thrown)
+}
+
+function codeOf(thrown: unknown): string {
+  return thrown instanceof Error && 'code' in thrown ? String(thrown.code) : ''
+}

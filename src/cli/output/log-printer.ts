@@ -1,0 +1,69 @@
+import { systemClock, type Timer } from '../../base/index.ts'
+import { formatTime } from '../options/history-time.ts'
+import type { HostLine } from './log-source.ts'
+import { print } from './output.ts'
+import { printableLines } from './table.ts'
+
+/** Prints the lines of several hosts in the order of their times, although some arrive late. */
+export class LogPrinter {
+  readonly #formatLine: (line: HostLine) => string
+  readonly #holdMs: number
+  #held: { readonly line: HostLine; readonly dueMs: number }[] = []
+  #timer: Timer | undefined
+
+  /** @param holdMs how long a line waits for earlier lines of other hosts */
+  constructor(formatLine: (line: HostLine) => string, holdMs: number) {
+    this.#formatLine = formatLine
+    this.#holdMs = holdMs
+  }
+
+  print(lines: readonly HostLine[]): void {
+    if (lines.length > 0) print(lines.map(this.#formatLine).join('\n'))
+  }
+
+  /** Prints new lines soon. */
+  add(lines: readonly HostLine[]): void {
+    if (this.#holdMs === 0) return this.print(lines)
+    const dueMs = systemClock.nowMs() + this.#holdMs
+    for (const line of lines) this.#held.push({ line, dueMs })
+    if (lines.length > 0) this.#timer ??= systemClock.after(this.#holdMs, () => this.#printDue())
+  }
+
+  /** Prints the lines that still wait. */
+  end(): void {
+    this.#timer?.cancel()
+    this.#printUntil('9') // later than all times
+  }
+
+  /** A line that is due also brings all earlier ones. */
+  #printDue(): void {
+    const nowMs = systemClock.nowMs()
+    const due = this.#held.filter(({ dueMs }) => dueMs <= nowMs)
+    this.#printUntil(due.reduce((latest, { line }) => (line.at > latest ? line.at : latest), ''))
+    const [next] = this.#held
+    this.#timer = next && systemClock.after(next.dueMs - nowMs, () => this.#printDue())
+  }
+
+  #printUntil(latest: string): void {
+    const lines = this.#held.map(({ line }) => line).filter(({ at }) => at <= latest)
+    this.#held = this.#held.filter(({ line }) => line.at > latest)
+    this.print(lines.sort((a, b) => (a.at < b.at ? -1 : Number(a.at > b.at))))
+  }
+}
+
+/** Sequences that set colours, as many programs print them. */
+const COLOURS = /\p{Cc}\[[\d;]*m/gu
+
+/** Returns a function that formats lines such as `12:03:07.123  web-1  web  GET / 200`. */
+export function textFormat(columns: readonly ('node' | 'service')[]): (line: HostLine) => string {
+  const widths = { node: 0, service: 0 }
+  return line => {
+    const cells = columns.map(column => {
+      const text = line[column] ?? ''
+      widths[column] = Math.max(widths[column], text.length)
+      return text.padEnd(widths[column])
+    })
+    const time = formatTime(Date.parse(line.at), systemClock.wallMs())
+    return printableLines([time, ...cells, line.line.replaceAll(COLOURS, '')].join('  '))
+  }
+}

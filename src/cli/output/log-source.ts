@@ -1,0 +1,94 @@
+import { ApiResponseError, apiRequest, type LogLineReport } from '../../api/index.ts'
+
+export interface HostLine extends LogLineReport {
+  /** Undefined without `--everywhere`. */
+  readonly node: string | undefined
+}
+
+/** Where the first page begins. */
+export interface LogStart {
+  readonly sinceMs?: number | undefined
+  /** Only the newest lines. */
+  readonly count?: number | undefined
+}
+
+/** A host that is cut off must not delay the lines of the others for longer. */
+const ANSWER_MS_MAX = 4_000
+
+/** Reads the logs of one host. After an outage, continues after the last line. */
+export class LogSource {
+  readonly node: string | undefined
+  /** Lines that were read but not printed yet. */
+  readonly lines: HostLine[] = []
+  /** True if the agent may have more lines now. */
+  hasMore = true
+  /** The error of the last request. */
+  failure: Error | undefined
+  readonly #socket: string
+  readonly #service: string | undefined
+  #after: string | undefined
+
+  /** @param node undefined: the local node. @param service undefined: all services */
+  constructor(socket: string, node: string | undefined, service: string | undefined) {
+    this.#socket = socket
+    this.node = node
+    this.#service = service
+  }
+
+  /**
+   * Reads the next page. Never rejects: an error is in `failure`.
+   * @param waitMs how long the agent may wait for a new line before it answers
+   */
+  async read(start: LogStart, signal: AbortSignal, waitMs = 0): Promise<void> {
+    const timeout = AbortSignal.timeout(waitMs + ANSWER_MS_MAX)
+    const limit = AbortSignal.any([signal, timeout])
+    try {
+      const query = this.#query(start, waitMs)
+      const page = await apiRequest(this.#socket, 'GET /v1/logs', query, limit)
+      for (const line of page.lines) this.lines.push({ ...line, node: this.node })
+      this.#after = page.next
+      this.hasMore = page.more
+      this.failure = undefined
+    } catch (failure) {
+      this.hasMore = false
+      const isCutOff = timeout.aborted && this.node !== undefined
+      this.failure = isCutOff
+        ? new ApiResponseError(504, `the agent of ${this.node} does not answer`)
+        : (failure as Error)
+    }
+  }
+
+  #query({ sinceMs, count }: LogStart, waitMs: number): Record<string, string> {
+    const values = {
+      node: this.node,
+      service: this.#service,
+      ...(this.#after === undefined ? { since: sinceMs, last: count } : { after: this.#after }),
+      wait: waitMs,
+    }
+    const given = Object.entries(values).filter(([, value]) => value !== undefined)
+    return Object.fromEntries(given.map(([name, value]) => [name, String(value)]))
+  }
+}
+
+/** Reads all lines that the hosts have now, in the order of their times. */
+export async function* linesByTime(
+  sources: readonly LogSource[],
+  start: LogStart,
+  signal: AbortSignal,
+): AsyncGenerator<HostLine> {
+  while (!signal.aborted) {
+    const empty = sources.filter(({ lines, hasMore }) => lines.length === 0 && hasMore)
+    await Promise.all(empty.map(source => source.read(start, signal)))
+    let oldest: LogSource | undefined
+    for (const source of sources)
+      if (source.lines[0] !== undefined && isBefore(source.lines[0], oldest?.lines[0])) oldest = source
+    const line = oldest?.lines.shift()
+    if (line === undefined) return
+    yield line
+  }
+}
+
+/** All times have the same form, so they can be compared as text. */
+function isBefore(line: HostLine, other: HostLine | undefined): boolean {
+  return other === undefined || line.at < other.at
+}

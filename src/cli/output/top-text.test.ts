@@ -1,0 +1,77 @@
+import { expect, test } from 'vitest'
+import type { SiteMoment, SiteServer } from '../../api/index.ts'
+import { lineText, type Size, siteLines } from './top-text.ts'
+
+function server(name: string, note = ''): SiteServer {
+  return { id: name, name, state: note === '' ? 'ready' : 'out', needsLook: note !== '', note }
+}
+
+/** Pool `api` has 200 servers that are well. In pool `web`, the last server has the `note`. */
+function screenOf(note: string, size: Size): string[] {
+  const figures = { requests: 120.4, failed: 0.02, waiting: 0, answerMs: 12 }
+  const moment: SiteMoment = {
+    atMs: 0,
+    traffic: { atMs: 0, site: figures, pools: { web: figures }, balancers: {} },
+    site: {
+      ...{
+        node: 'lb',
+        hears: { alive: 3, all: 3 },
+        problems: [],
+        addresses: [],
+        balancers: [],
+        routes: [],
+      },
+      verdict: {
+        harm: 'reserve',
+        trouble: `web-2 ${note}.`,
+        users: 'Users are not affected.',
+        detail: '',
+      },
+      pools: [
+        { name: 'api', servers: Array.from({ length: 200 }, (_, index) => server(`api-${index}`)) },
+        { name: 'web', servers: [server('web-1'), server('web-2', note)] },
+      ],
+      jobs: [{ title: 'Deploying web', note: '1 of 4 hosts done' }],
+      changes: [
+        {
+          atMs: new Date(2026, 0, 1, 12).getTime(),
+          what: 'web-2 crashed',
+          why: note,
+          who: '',
+          isTrouble: true,
+        },
+      ],
+    },
+  }
+  return siteLines(moment, size).map(line => lineText(line, size.columns, false))
+}
+
+test('a small terminal shows the headline, the server that needs a look, and every pool', () => {
+  expect(screenOf('keeps crashing', { columns: 80, rows: 16 }).join('\n')).toMatchInlineSnapshot(`
+    "web-2 keeps crashing. Users are not affected.
+    Requests 120/s   Failed 0.1/s   Waiting 0   Answer time 12 ms
+
+    POOL       REQ/S  FAILED/S  WAITING  ANSWER
+    web        120    0.1       0        12 ms   1 of 2 servers in traffic
+      ✕ web-2  -      -         -        -       keeps crashing
+      ● web-1  -      -         -        -
+    api        -      -         -        -       200 of 200 servers in traffic
+      ● api-0  -      -         -        -
+      … 199 more; muster status lists all
+
+    Running now
+      Deploying web: 1 of 4 hosts done
+
+    Last changes
+      12:00:00  web-2 crashed: keeps crashing"
+  `)
+})
+
+test("a stranger's text cannot move the cursor or leave the screen", () => {
+  const lines = screenOf(`\u001b[2J\r\n\u009b\u202e${'long '.repeat(20_000)}`, {
+    columns: 40,
+    rows: 24,
+  })
+  expect(lines.length).toBeLessThanOrEqual(24)
+  expect(lines.filter(line => line.length > 40 || /\p{C}/u.test(line))).toEqual([])
+})

@@ -1,0 +1,176 @@
+/** The screen of `muster top`. Pure. */
+import {
+  type Figures,
+  headlineOf,
+  type SiteMoment,
+  type SitePool,
+  type SiteServer,
+} from '../../api/index.ts'
+import { formatCount } from '../../base/index.ts'
+import { localIso } from './local-time.ts'
+import { formatTable, printable } from './table.ts'
+
+export interface Size {
+  readonly columns: number
+  readonly rows: number
+}
+
+export interface Line {
+  readonly text: string
+  readonly style?: keyof typeof STYLES | undefined
+}
+
+/** The colours of the page: amber needs a look, and red means that users are affected. */
+const STYLES = { none: '1', reserve: '1;33', users: '1;97;41', look: '33', title: '1', faint: '2' }
+const MARKS = { ready: '●', draining: '◐', drained: '◐', out: '✕' }
+const BLANK: Line = { text: '' }
+const NAME_CHARACTERS_MAX = 30
+const LINE_CHARACTERS_MAX = 500
+const CHANGES_MAX = 5
+
+/** Returns the site as lines. If they do not fit, servers that are well are left out first. */
+export function siteLines(moment: SiteMoment, { columns, rows }: Size): Line[] {
+  const { verdict, balancers, jobs, changes } = moment.site
+  const head = [
+    ...wrap({ text: headlineOf(verdict), style: verdict.harm }, columns),
+    ...wrap({ text: verdict.detail }, columns),
+    ...wrap({ text: figuresText(balancers[0]?.isDown ? undefined : moment.traffic?.site) }, columns),
+    BLANK,
+  ]
+  const sectionRows = Math.max(1, Math.floor(rows / 8))
+  const jobTexts = jobs.map(
+    ({ title, note, stop }) => `${title}: ${note}${stop ? ` (${stop.command})` : ''}`,
+  )
+  const changeTexts = changes.map(
+    ({ atMs, what, why }) => `${timeOf(atMs)}  ${what}${why === '' ? '' : `: ${why}`}`,
+  )
+  const tail = [
+    ...section('Running now', jobTexts.slice(0, sectionRows)),
+    ...section('Last changes', changeTexts.slice(0, Math.min(CHANGES_MAX, sectionRows))),
+  ]
+  return [...head, ...poolLines(moment, Math.max(3, rows - head.length - tail.length)), ...tail]
+}
+
+/** Says that the agent is gone. Old figures are not shown, because they would look like new ones. */
+export function silenceLines(problem: string, last: SiteMoment, { columns }: Size): Line[] {
+  const lines: Line[] = [
+    { text: 'Nothing is known about the site now. Asking again each second.', style: 'reserve' },
+    { text: problem },
+    { text: `At ${timeOf(last.atMs)}: ${headlineOf(last.site.verdict)}`, style: 'faint' },
+  ]
+  return lines.flatMap(line => wrap(line, columns))
+}
+
+export function sourceText({ atMs, site: { name, node, hears } }: SiteMoment): string {
+  const source = `${node} at ${timeOf(atMs)}, hears ${hears.alive} of ${formatCount(hears.all, 'member')}`
+  return name === undefined ? source : `${name}: ${source}`
+}
+
+/** Makes a line harmless, cuts it to the width, and colours it. */
+export function lineText({ text, style }: Line, columns: number, hasColour: boolean): string {
+  const shown = cut(text, Math.min(columns, LINE_CHARACTERS_MAX))
+  return hasColour && style !== undefined ? `\u001b[${STYLES[style]}m${shown}\u001b[0m` : shown
+}
+
+function poolLines({ site, traffic }: SiteMoment, rows: number): Line[] {
+  if (site.pools.length === 0) return [{ text: 'There is no pool.' }]
+  const all = site.pools
+    .toSorted((a, b) => poolRank(a) - poolRank(b))
+    .flatMap(pool => [
+      {
+        rank: poolRank(pool),
+        style: 'title' as const,
+        cells: poolCells(pool, traffic?.pools[pool.name]),
+      },
+      ...pool.servers
+        .toSorted((a, b) => serverRank(a) - serverRank(b))
+        .map(server => ({
+          rank: serverRank(server),
+          style: server.needsLook ? ('look' as const) : undefined,
+          cells: serverCells(server, traffic?.servers?.[server.id]),
+        })),
+    ])
+  // The header takes one row, and the note about the hidden rows takes another.
+  const keptCount = all.length < rows ? all.length : rows - 2
+  const kept = new Set(all.toSorted((a, b) => a.rank - b.rank).slice(0, keptCount))
+  const header = {
+    style: 'faint' as const,
+    cells: ['POOL', 'REQ/S', 'FAILED/S', 'WAITING', 'ANSWER', ''],
+  }
+  const shown = [header, ...all.filter(row => kept.has(row))]
+  const texts = formatTable(shown.map(({ cells }) => cells)).split('\n')
+  const lines = shown.map(({ style }, index) => ({ text: texts[index]?.trimEnd() ?? '', style }))
+  if (kept.size === all.length) return lines
+  return [
+    ...lines,
+    { text: `  … ${all.length - kept.size} more; muster status lists all`, style: 'faint' },
+  ]
+}
+
+/** Rows with a lower rank come first, and are left out last. */
+function serverRank({ needsLook, state }: SiteServer): number {
+  if (needsLook) return 0
+  return state === 'ready' ? 3 : 2
+}
+
+function poolRank({ servers }: SitePool): number {
+  return servers.length === 0 || servers.some(({ needsLook }) => needsLook) ? 0 : 1
+}
+
+function poolCells({ name, servers }: SitePool, figures: Figures | undefined): string[] {
+  const ready = servers.filter(({ state }) => state === 'ready').length
+  const note = `${ready} of ${formatCount(servers.length, 'server')} in traffic`
+  return [cut(name, NAME_CHARACTERS_MAX), ...figureCells(figures), note]
+}
+
+function serverCells({ name, state, note }: SiteServer, figures: Figures | undefined): string[] {
+  const words = note === '' && state !== 'ready' ? state : note
+  return [`  ${MARKS[state]} ${cut(name, NAME_CHARACTERS_MAX)}`, ...figureCells(figures), words]
+}
+
+function figuresText(figures: Figures | undefined): string {
+  const [requests, failed, waiting, answer] = figureCells(figures)
+  return `Requests ${requests}/s   Failed ${failed}/s   Waiting ${waiting}   Answer time ${answer}`
+}
+
+function figureCells(figures: Figures | undefined): string[] {
+  const answer = figures?.answerMs === undefined ? '-' : `${numberText(figures.answerMs)} ms`
+  return [
+    numberText(figures?.requests),
+    numberText(figures?.failed),
+    numberText(figures?.waiting),
+    answer,
+  ]
+}
+
+/** A few failures must not look like none. */
+function numberText(value: number | undefined): string {
+  if (value === undefined) return '-'
+  return String(value > 0 && value < 1 ? Math.max(0.1, Number(value.toFixed(1))) : Math.round(value))
+}
+
+function section(title: string, texts: readonly string[]): Line[] {
+  if (texts.length === 0) return []
+  return [BLANK, { text: title, style: 'title' }, ...texts.map(text => ({ text: `  ${text}` }))]
+}
+
+/** Breaks a line between words, into at most three. */
+function wrap({ text, style }: Line, columns: number): Line[] {
+  const lines: Line[] = []
+  let rest = cut(text, LINE_CHARACTERS_MAX)
+  while (rest.length > columns && lines.length < 2) {
+    const space = rest.lastIndexOf(' ', columns)
+    if (space <= 0) break
+    lines.push({ text: rest.slice(0, space), style })
+    rest = rest.slice(space).trimStart()
+  }
+  return rest === '' ? lines : [...lines, { text: rest, style }]
+}
+
+function cut(text: string, width: number): string {
+  return printable(text.length <= width ? text : `${text.slice(0, width - 1)}…`)
+}
+
+function timeOf(ms: number): string {
+  return localIso(ms).slice(11, 19)
+}
