@@ -6,29 +6,29 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
  * with files that mostly wait: a test under load sends more requests the longer it takes.
  */
 const FIRST = [
-  'test/containers.test.ts',
-  'test/why.test.ts',
-  'test/lifecycle.test.ts',
-  'test/serf-cli.test.ts',
-  'test/faults.test.ts',
+  'test/e2e/containers.test.ts',
+  'test/e2e/why.test.ts',
+  'test/e2e/lifecycle.test.ts',
+  'test/interop/serf-cli.test.ts',
+  'test/e2e/faults.test.ts',
   'src/haproxy/balancer.test.ts',
-  'test/better-than-serf.test.ts',
-  'test/https.test.ts',
-  'test/own-template.test.ts',
-  'test/drain.test.ts',
-  'test/serf-command.test.ts',
-  'test/upgrade.test.ts',
-  'test/key-grace.test.ts',
-  'test/history.test.ts',
-  'test/serf-cli-muster.test.ts',
-  'test/rolling.test.ts',
-  'test/harm.test.ts',
+  'test/interop/better-than-serf.test.ts',
+  'test/e2e/https.test.ts',
+  'test/e2e/own-template.test.ts',
+  'test/e2e/drain.test.ts',
+  'test/interop/serf-command.test.ts',
+  'test/e2e/upgrade.test.ts',
+  'test/interop/key-grace.test.ts',
+  'test/e2e/history.test.ts',
+  'test/interop/serf-cli-muster.test.ts',
+  'test/e2e/rolling.test.ts',
+  'test/e2e/harm.test.ts',
   'src/acme/drivers/certificates.test.ts',
   'src/haproxy/apply/broken-apply.test.ts',
-  'test/ring-interop.test.ts',
-  'test/discovery.test.ts',
-  'test/plan.test.ts',
-  'test/serf-interop.test.ts',
+  'test/interop/ring-interop.test.ts',
+  'test/interop/discovery.test.ts',
+  'test/e2e/plan.test.ts',
+  'test/interop/serf-interop.test.ts',
 ]
 
 class LongestFirst extends BaseSequencer {
@@ -48,10 +48,10 @@ export default defineConfig({
       'schema/**/*.test.ts',
     ],
     exclude: [
-      ...(process.env['OLD_AGENT'] ? [] : ['test/previous-version.test.ts']), // npm run test:upgrade
-      ...(process.env['DEPLOYS'] ? [] : ['test/deploys.test.ts']), // npm run test:deploys
-      ...(process.env['LOGS'] ? [] : ['test/logs.test.ts']), // npm run test:logs
-      ...(process.env['IMPORT'] ? [] : ['test/import/traffic.test.ts']), // npm run test:import
+      ...(process.env['OLD_AGENT'] ? [] : ['test/slow/previous-version.test.ts']), // npm run test:upgrade
+      ...(process.env['DEPLOYS'] ? [] : ['test/slow/deploys.test.ts']), // npm run test:deploys
+      ...(process.env['LOGS'] ? [] : ['test/slow/logs.test.ts']), // npm run test:logs
+      ...(process.env['IMPORT'] ? [] : ['test/e2e/import/traffic.test.ts']), // npm run test:import
     ],
     tags: [
       {

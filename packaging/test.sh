@@ -1,5 +1,5 @@
 #!/bin/sh
-# What scripts/test-package.sh runs in a bare Debian system. /mnt has the package, muster.deb, and a newer one, next.deb.
+# What test/package/package.sh runs in a bare Debian system. /mnt has the package, muster.deb, and a newer one, next.deb.
 set -eu
 
 say() { printf '%s\n' "  $*" >&2; }

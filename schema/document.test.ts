@@ -5,11 +5,11 @@ import { configurationDocument, schemaDocument } from './document.ts'
 
 const root = fileURLToPath(new URL('../', import.meta.url))
 
-test('docs/configuration.md says what the schema says (to renew: npx tsx schema/renew.ts)', async () => {
+test('docs/configuration.md says what the schema says (to renew: npx tsx scripts/renew.ts)', async () => {
   await expect(configurationDocument()).toMatchFileSnapshot(`${root}docs/configuration.md`)
 })
 
-test('schema/muster.schema.json is what the agent checks (to renew: npx tsx schema/renew.ts)', () => {
+test('schema/muster.schema.json is what the agent checks (to renew: npx tsx scripts/renew.ts)', () => {
   const published: unknown = JSON.parse(readFileSync(`${root}schema/muster.schema.json`, 'utf8'))
   expect(published).toEqual(JSON.parse(schemaDocument()))
 })

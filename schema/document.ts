@@ -45,7 +45,7 @@ export function configurationDocument(): string {
 
 const HEAD = `# Configuration
 
-<!-- Made from the schema by \`schema/document.ts\`. To renew: npx tsx schema/renew.ts -->
+<!-- Made from the schema by \`schema/document.ts\`. To renew: npx tsx scripts/renew.ts -->
 
 Muster reads one YAML file: the one that \`-f\` names, else the one in \`MUSTER_CONFIG_FILE\`, else \`/etc/muster/muster.yaml\`. \`-f\` and
 \`-config-dir\` can be repeated. Files that end in \`.json\` are read as Serf's.

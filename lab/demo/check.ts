@@ -1,8 +1,8 @@
 import { type Clock, messageOf, type ProcessIdentity, sleep } from '../../src/base/index.ts'
 import type { Load } from '../load/index.ts'
 import type { ActResult } from './act-table.ts'
-import { withDeadline } from '../tier/deadline.ts'
-import type { DemoServer, DemoTier } from '../tier/demo-tier.ts'
+import { withDeadline } from '../harness/deadline.ts'
+import type { DemoServer, DemoTier } from '../harness/demo-tier.ts'
 import type { DemoOptions } from './options.ts'
 
 /** An act that takes longer counts as failed. */

@@ -11,9 +11,9 @@ import { watchLive } from './live.ts'
 import { DEMO_HELP, type DemoOptions, parseDemoOptions } from './options.ts'
 import { EXIT } from '../../src/cli/output/exit.ts'
 import { print, printJson } from '../../src/cli/output/output.ts'
-import { GUARD_FLAG, runGuard } from '../tier/leftovers.ts'
-import type { DemoTier } from '../tier/demo-tier.ts'
-import { openTier } from '../tier/open-tier.ts'
+import { GUARD_FLAG, runGuard } from '../harness/leftovers.ts'
+import type { DemoTier } from '../harness/demo-tier.ts'
+import { openTier } from '../harness/open-tier.ts'
 
 /** The number of servers at the start. */
 const SERVERS = 3

@@ -1,7 +1,7 @@
 import { type Clock, messageOf, sleep } from '../../src/base/index.ts'
 import type { Load, LoadStats } from '../load/index.ts'
-import { withDeadline } from '../tier/deadline.ts'
-import type { DemoTier } from '../tier/demo-tier.ts'
+import { withDeadline } from '../harness/deadline.ts'
+import type { DemoTier } from '../harness/demo-tier.ts'
 
 const FRAME_MS = 500
 const LINE_EVERY_FRAMES = 20

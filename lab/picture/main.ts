@@ -2,9 +2,9 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { openPage, startBrowser } from '../tier/browser.ts'
-import { eventually, part } from '../tier/parts.ts'
-import { loadOn, PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../tier/tier.ts'
+import { openPage, startBrowser } from '../harness/browser.ts'
+import { eventually, part } from '../harness/parts.ts'
+import { loadOn, PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../harness/tier.ts'
 
 /** The lines of the figures show this much traffic before the crash, and a third of it after it. */
 const CALM_MS = 120_000

@@ -1,7 +1,7 @@
 import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../src/base/index.ts'
-import { get } from '../tier/get.ts'
-import { programOf, workersOf } from '../tier/haproxy-process.ts'
-import type { DemoServer } from '../tier/demo-tier.ts'
+import { get } from '../harness/get.ts'
+import { programOf, workersOf } from '../harness/haproxy-process.ts'
+import type { DemoServer } from '../harness/demo-tier.ts'
 import { keepReloads, type World } from './world.ts'
 
 /** An act: something that happens to the tier under load. */

@@ -1,5 +1,5 @@
 import { messageOf, shuffle, sleep } from '../../src/base/index.ts'
-import { withDeadline } from '../tier/deadline.ts'
+import { withDeadline } from '../harness/deadline.ts'
 import { type Act, ACTS, type ActKind, SERVERS_MAX } from './acts.ts'
 import type { ScenarioName } from './options.ts'
 import type { ActResult } from './report.ts'

@@ -1,7 +1,7 @@
 import type { Clock, ProcessIdentity, Random } from '../../src/base/index.ts'
 import type { Load } from '../load/index.ts'
-import { workersOf } from '../tier/haproxy-process.ts'
-import type { DemoServer, DemoTier } from '../tier/demo-tier.ts'
+import { workersOf } from '../harness/haproxy-process.ts'
+import type { DemoServer, DemoTier } from '../harness/demo-tier.ts'
 
 /** A tier under load, and the state of the acts on it. */
 export interface World {

@@ -1,9 +1,9 @@
 import type { LabOptions } from './commands/completion.ts'
 
-// Dynamic, because test/architecture.test.ts allows no static imports of `lab/` in `src/`.
+// Dynamic, because test/repository/architecture.test.ts allows no static imports of `lab/` in `src/`.
 const demo = await import('../../lab/demo/options.ts')
 const prove = await import('../../lab/prove/options.ts')
-const sim = await import('../../lab/sim/options.ts')
+const sim = await import('../../lab/simulator/command/options.ts')
 
 /** The options of the commands in `lab/`, for shell completion. */
 export const LAB_OPTIONS: Readonly<Record<string, LabOptions>> = {

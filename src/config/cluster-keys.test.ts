@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { schemaDocument } from '../../schema/document.ts'
-import { fakeWorld } from '../../lab/testing/fake-world.ts'
+import { fakeWorld } from '../../test/support/fake-world.ts'
 import { type AgentConfig, loadConfig } from './load.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')

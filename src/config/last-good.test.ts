@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { fakeWorld } from '../../lab/testing/fake-world.ts'
+import { fakeWorld } from '../../test/support/fake-world.ts'
 import { loadLastGood } from './last-good.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { fakeWorld } from '../../lab/testing/fake-world.ts'
+import { fakeWorld } from '../../test/support/fake-world.ts'
 import { type ConfigInput, loadConfig } from './load.ts'
 import { ConfigError } from './problems.ts'
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { fakeWorld } from '../../lab/testing/fake-world.ts'
+import { fakeWorld } from '../../test/support/fake-world.ts'
 import { loadConfig } from './load.ts'
 import { SERF_KEYS_WITHOUT_EFFECT, SETTINGS } from './settings.ts'
 

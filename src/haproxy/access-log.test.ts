@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, get, rig, until, web } from '../../lab/testing/drivers/haproxy-rig.ts'
+import { endAll, endings, get, rig, until, web } from '../../test/support/drivers/haproxy-rig.ts'
 
 afterEach(endAll)
 

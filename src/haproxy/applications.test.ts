@@ -5,14 +5,14 @@ import { request } from 'node:http'
 import { connect, createServer } from 'node:http2'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, freshPort, until } from '../../lab/testing/drivers/haproxy-rig.ts'
+import { endAll, endings, freshPort, until } from '../../test/support/drivers/haproxy-rig.ts'
 import {
   curl,
   serversWith,
   siteWith,
   STATUS,
   temporaryDirectory,
-} from '../../lab/testing/drivers/site.ts'
+} from '../../test/support/drivers/site.ts'
 
 afterEach(endAll)
 

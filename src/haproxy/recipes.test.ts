@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs'
 import { afterEach, expect, test } from 'vitest'
 import { parse } from 'yaml'
-import { endAll } from '../../lab/testing/drivers/haproxy-rig.ts'
-import { curl, serversWith, siteWith, STATUS } from '../../lab/testing/drivers/site.ts'
+import { endAll } from '../../test/support/drivers/haproxy-rig.ts'
+import { curl, serversWith, siteWith, STATUS } from '../../test/support/drivers/site.ts'
 
 afterEach(endAll)
 

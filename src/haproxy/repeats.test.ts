@@ -5,14 +5,14 @@ import { writeFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, freshPort, get, until } from '../../lab/testing/drivers/haproxy-rig.ts'
+import { endAll, endings, freshPort, get, until } from '../../test/support/drivers/haproxy-rig.ts'
 import {
   curl,
   serversWith,
   siteWith,
   STATUS,
   temporaryDirectory,
-} from '../../lab/testing/drivers/site.ts'
+} from '../../test/support/drivers/site.ts'
 
 afterEach(endAll)
 

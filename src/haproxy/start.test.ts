@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { poolsOf, settingsOf } from '../../lab/testing/balancer-settings.ts'
+import { poolsOf, settingsOf } from '../../test/support/balancer-settings.ts'
 import { maxconnFor } from './plan/layout.ts'
 import { haproxySpec } from './start.ts'
 

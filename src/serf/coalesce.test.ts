@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../lab/testing/index.ts'
+import { VirtualClock } from '../../test/support/index.ts'
 import { coalesceEvents } from './coalesce.ts'
 import type { SerfEvent } from './events.ts'
 import type { SerfMember } from './member.ts'

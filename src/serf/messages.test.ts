@@ -26,7 +26,7 @@ interface Vector {
     tags?: Record<string, string>
   }
 }
-const file = new URL('../../test/vectors/serf.json', import.meta.url)
+const file = new URL('../../test/fixtures/vectors/serf.json', import.meta.url)
 const vectors = JSON.parse(readFileSync(file, 'utf8')) as Vector[]
 const bytesOf = (hex: string) => new Uint8Array(Buffer.from(hex, 'hex'))
 const hexOf = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { explainingLine } from './explaining-line.ts'
 import type { ServiceReason } from './reason.ts'
 
-const CRASHES = new URL('../../test/crashes/', import.meta.url)
+const CRASHES = new URL('../../test/fixtures/crashes/', import.meta.url)
 
 /** `end`: exit status or signal. `line`: marked by a reader before the program saw the output. */
 type Mark = { readonly end: number | string; readonly line: string | null }

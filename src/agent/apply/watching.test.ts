@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { ApplyReport } from '../../api/index.ts'
 import { type Clock, Scope, silentLog, systemClock } from '../../base/index.ts'
-import { until } from '../../../lab/testing/index.ts'
+import { until } from '../../../test/support/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { startWatching } from './watching.ts'
 

@@ -3,7 +3,7 @@ import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from '
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { makeRunFiles, preview } from '../../../lab/testing/preview.ts'
+import { makeRunFiles, preview } from '../../../test/support/preview.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { type Random, seededRandom } from '../../base/index.ts'
 import { loadConfig } from '../../config/index.ts'
@@ -63,7 +63,7 @@ test('the examples of docs/sites.md are valid configurations', async () => {
     copyFileSync(certificate, join(directory, name))
   for (const example of examples) {
     writeFileSync(file, example)
-    // For `tls.hosts`, HAProxy needs files that only a running agent makes. See test/https.test.ts.
+    // For `tls.hosts`, HAProxy needs files that only a running agent makes. See test/e2e/https.test.ts.
     if (example.includes('hosts:')) loadConfig({ files: [{ kind: 'file', path: file }] })
     else expect(await complaintsOfHaproxy(), example).toEqual([0, []])
   }

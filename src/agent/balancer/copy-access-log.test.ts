@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, seededRandom, silentLog, systemClock } from '../../base/index.ts'
 import { makeServiceSpec, startSupervisor } from '../../supervisor/index.ts'
-import { until } from '../../../lab/testing/index.ts'
+import { until } from '../../../test/support/index.ts'
 import { ACCESS_LOG } from '../services/logs.ts'
 import { copyAccessLog } from './copy-access-log.ts'
 

@@ -7,7 +7,7 @@ import { silentLog, systemClock, systemRandom } from '../../base/index.ts'
 import { type ServiceSpec, startSupervisor, type Supervisor } from '../../supervisor/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { balancerConfigOf, haproxyProcessOf } from './balancing.ts'
-import { settingsOf } from '../../../lab/testing/balancer-settings.ts'
+import { settingsOf } from '../../../test/support/balancer-settings.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 

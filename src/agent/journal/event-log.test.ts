@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { SerfEvent } from '../../serf/index.ts'
-import { VirtualClock } from '../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../test/support/index.ts'
 import { EventLog } from './event-log.ts'
 
 const deploy = (version: string): SerfEvent => ({

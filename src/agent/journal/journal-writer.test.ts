@@ -6,7 +6,7 @@ import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import { Scope, silentLog } from '../../base/index.ts'
 import type { Engine, SerfEvent, SerfMember } from '../../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
-import { VirtualClock } from '../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../test/support/index.ts'
 import { historyOf } from './journal-api.ts'
 import { type JournalWriter, startJournalWriter } from './journal-writer.ts'
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { silentLog } from '../../base/index.ts'
 import type { CommandEntry } from '../../journal/index.ts'
 import type { Serf } from '../../serf/index.ts'
-import { VirtualClock } from '../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../test/support/index.ts'
 import { rpcBackend } from './rpc.ts'
 
 test('the journal has each RPC command that changes something, with its outcome but without secrets', async () => {

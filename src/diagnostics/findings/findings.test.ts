@@ -30,7 +30,7 @@ import {
   TRAFFIC,
   withFacts,
   withRandomSentences,
-} from '../../../lab/testing/sample-facts.ts'
+} from '../../../test/support/sample-facts.ts'
 import { FINDINGS } from '../../messages/table.ts'
 import { sentenceOf } from './sentence.ts'
 

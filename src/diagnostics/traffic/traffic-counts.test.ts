@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Receipt, ServerStatistics } from '../../haproxy/index.ts'
-import { TRAFFIC } from '../../../lab/testing/sample-facts.ts'
+import { TRAFFIC } from '../../../test/support/sample-facts.ts'
 import { TrafficCounts } from './traffic-counts.ts'
 
 const ADDRESS = '10.0.0.7:3000'

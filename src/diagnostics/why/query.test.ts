@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { silentLog } from '../../base/index.ts'
 import type { Engine, QueryAnswer } from '../../serf/index.ts'
-import { VirtualClock } from '../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../test/support/index.ts'
 import { askAgents } from './query.ts'
 import { encodeWhyAnswer } from './messages.ts'
 

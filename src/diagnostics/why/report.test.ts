@@ -3,12 +3,12 @@ import { silentLog } from '../../base/index.ts'
 import type { BalancerStatus } from '../../haproxy/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
-import { VirtualClock } from '../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../test/support/index.ts'
 import { evidenceOf } from './evidence.ts'
 import { OtherAgents } from './other-agents.ts'
 import { quickReport, whyReport } from './report.ts'
 import type { Sources } from './sources.ts'
-import { SERVER, withFacts, withRandomSentences } from '../../../lab/testing/sample-facts.ts'
+import { SERVER, withFacts, withRandomSentences } from '../../../test/support/sample-facts.ts'
 
 const member = (name: string, ip: string, tags: Record<string, string>) =>
   ({ name, ip, port: 7946, tags, status: 'alive', goneAtMs: 0 }) as unknown as SerfMember

@@ -21,8 +21,8 @@ import {
   type Rig,
   until,
   web,
-} from '../../../lab/testing/index.ts'
-import { poolsOf } from '../../../lab/testing/balancer-settings.ts'
+} from '../../../test/support/index.ts'
+import { poolsOf } from '../../../test/support/balancer-settings.ts'
 
 afterEach(endAll)
 

@@ -9,8 +9,8 @@ import { RuntimeSocketError, UnknownReplyError } from '../config/errors.ts'
 import type { Balancer } from '../balancer.ts'
 import type { BalancerConfig } from '../config/config.ts'
 import type { WantedServer } from '../../pool/index.ts'
-import { endAll, get, rig, type Rig, until, web } from '../../../lab/testing/index.ts'
-import { poolsOf } from '../../../lab/testing/balancer-settings.ts'
+import { endAll, get, rig, type Rig, until, web } from '../../../test/support/index.ts'
+import { poolsOf } from '../../../test/support/balancer-settings.ts'
 
 afterEach(endAll)
 

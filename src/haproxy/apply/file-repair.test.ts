@@ -2,7 +2,7 @@ import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import type { Balancer } from '../balancer.ts'
-import { classicTemplate, endAll, get, rig, type Rig, until, web } from '../../../lab/testing/index.ts'
+import { classicTemplate, endAll, get, rig, type Rig, until, web } from '../../../test/support/index.ts'
 
 afterEach(endAll)
 

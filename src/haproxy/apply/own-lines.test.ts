@@ -9,7 +9,7 @@ import { openRuntimeSession } from '../drivers/runtime-socket.ts'
 import { parseStructure, serverLines } from '../file/config-structure.ts'
 import type { Receipt } from './receipts.ts'
 import { parseServersState } from '../runtime/commands.ts'
-import { endAll, freshPort, rig, until, web } from '../../../lab/testing/index.ts'
+import { endAll, freshPort, rig, until, web } from '../../../test/support/index.ts'
 
 afterEach(endAll)
 

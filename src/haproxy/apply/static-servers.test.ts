@@ -1,8 +1,8 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, get, rig, until, web } from '../../../lab/testing/index.ts'
-import { settingsOf } from '../../../lab/testing/balancer-settings.ts'
+import { endAll, get, rig, until, web } from '../../../test/support/index.ts'
+import { settingsOf } from '../../../test/support/balancer-settings.ts'
 
 afterEach(endAll)
 

@@ -7,9 +7,9 @@ import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock } from '../../base/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
-import { endAll, endings, freshPort, rig, until } from '../../../lab/testing/index.ts'
+import { endAll, endings, freshPort, rig, until } from '../../../test/support/index.ts'
 import { Door, type DoorPool, type ServingPools } from './door.ts'
-import { frontendsOf, poolsOf } from '../../../lab/testing/balancer-settings.ts'
+import { frontendsOf, poolsOf } from '../../../test/support/balancer-settings.ts'
 import { servingIn, workerOf } from './queries.ts'
 
 afterEach(endAll)

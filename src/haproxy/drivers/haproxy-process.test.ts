@@ -7,8 +7,8 @@ import { type BalancerConfig, socketPaths } from '../config/config.ts'
 import { haproxySpec } from '../start.ts'
 import { findHaproxy, parseProcesses, reload, showProcesses } from './haproxy-process.ts'
 import { askMaster } from './runtime-socket.ts'
-import { settingsOf } from '../../../lab/testing/balancer-settings.ts'
-import { spawnSupervise } from '../../../lab/testing/index.ts'
+import { settingsOf } from '../../../test/support/balancer-settings.ts'
+import { spawnSupervise } from '../../../test/support/index.ts'
 
 const endings: (() => Promise<unknown>)[] = []
 afterEach(async () => {

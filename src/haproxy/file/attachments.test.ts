@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Clock } from '../../base/index.ts'
-import { classicTemplate, endAll, rig, until } from '../../../lab/testing/index.ts'
+import { classicTemplate, endAll, rig, until } from '../../../test/support/index.ts'
 import {
   attachmentChanges,
   parseEntries,

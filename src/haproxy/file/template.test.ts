@@ -4,7 +4,7 @@ import type { BalancerConfig } from '../config/config.ts'
 import type { TemplateServer } from '../../pool/index.ts'
 import { templateData } from './data.ts'
 import { compileTemplate, requireBindLine } from './template.ts'
-import { frontendsOf, poolsOf, settingsOf } from '../../../lab/testing/balancer-settings.ts'
+import { frontendsOf, poolsOf, settingsOf } from '../../../test/support/balancer-settings.ts'
 
 const config: BalancerConfig = {
   configPath: '/etc/haproxy.cfg',

@@ -5,7 +5,7 @@ import type { BalancerConfig } from '../config/config.ts'
 import { Layout } from './layout.ts'
 import { ServerTable, type WantedServer } from '../../pool/index.ts'
 import { compileTemplate } from '../file/template.ts'
-import { settingsOf } from '../../../lab/testing/balancer-settings.ts'
+import { settingsOf } from '../../../test/support/balancer-settings.ts'
 
 const config: BalancerConfig = {
   configPath: '/etc/haproxy.cfg',

@@ -1,6 +1,6 @@
 import { afterEach, expect, test } from 'vitest'
-import { poolsOf } from '../../../lab/testing/balancer-settings.ts'
-import { endAll, get, rig, until, web } from '../../../lab/testing/index.ts'
+import { poolsOf } from '../../../test/support/balancer-settings.ts'
+import { endAll, get, rig, until, web } from '../../../test/support/index.ts'
 
 afterEach(endAll)
 

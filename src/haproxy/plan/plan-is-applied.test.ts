@@ -3,13 +3,13 @@ import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { type Log, type Random, seededRandom, silentLog } from '../../base/index.ts'
 import type { Balancer } from '../balancer.ts'
-import { poolsOf } from '../../../lab/testing/balancer-settings.ts'
+import { poolsOf } from '../../../test/support/balancer-settings.ts'
 import type { BalancerConfig } from '../config/config.ts'
 import type { Preview } from '../apply/reconciler.ts'
 import type { Receipt } from '../apply/receipts.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { PlanStaleError } from '../config/errors.ts'
-import { endAll, rig, type Rig, until, web } from '../../../lab/testing/index.ts'
+import { endAll, rig, type Rig, until, web } from '../../../test/support/index.ts'
 
 afterEach(endAll)
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { formatAddress, type LogFields, seededRandom, silentLog } from '../../base/index.ts'
-import { VirtualClock } from '../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../test/support/index.ts'
 import type { ClusterMember } from '../join-list.ts'
 import { Discovery } from './discovery.ts'
 import { encodeResponse, encodeQuery } from './records.ts'

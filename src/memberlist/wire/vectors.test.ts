@@ -58,7 +58,7 @@ interface Vector {
 }
 
 const RECORDED = JSON.parse(
-  readFileSync(new URL('../../../test/vectors/memberlist.json', import.meta.url), 'utf8'),
+  readFileSync(new URL('../../../test/fixtures/vectors/memberlist.json', import.meta.url), 'utf8'),
 ) as Vector[]
 /** Without those that have a label: Serf's agent has no setting for it. */
 const VECTORS = RECORDED.filter(({ label }) => label === undefined)

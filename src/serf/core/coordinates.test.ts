@@ -30,7 +30,7 @@ interface Vector {
     updates?: { filtered_rtt_seconds: number; coordinate_after: Written }[]
   }
 }
-const file = new URL('../../../test/vectors/serf.json', import.meta.url)
+const file = new URL('../../../test/fixtures/vectors/serf.json', import.meta.url)
 const vectors = JSON.parse(readFileSync(file, 'utf8')) as Vector[]
 const recorded = (name: string) => vectors.find(vector => vector.name === name) as Vector
 const bytesOf = (hex: string) => new Uint8Array(Buffer.from(hex, 'hex'))

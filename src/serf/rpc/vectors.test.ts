@@ -31,7 +31,7 @@ interface Line {
   readonly hex?: string
   readonly decoded?: readonly Record<string, unknown>[]
 }
-const file = new URL('../../../test/vectors/serf-rpc.json', import.meta.url)
+const file = new URL('../../../test/fixtures/vectors/serf-rpc.json', import.meta.url)
 const { sessions } = JSON.parse(readFileSync(file, 'utf8')) as {
   sessions: { name: string; lines: Line[] }[]
 }

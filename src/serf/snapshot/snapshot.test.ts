@@ -32,7 +32,7 @@ test('a snapshot keeps the alive members, and a leave removes them unless the ag
 
 for (const name of ['snapshot-running', 'snapshot-after-leave', 'snapshot-just-compacted']) {
   test(`the recorded ${name} has no invalid line, and replaying it gives its peers and clocks`, () => {
-    const file = new URL('../../../test/vectors/serf.json', import.meta.url)
+    const file = new URL('../../../test/fixtures/vectors/serf.json', import.meta.url)
     const vectors = JSON.parse(readFileSync(file, 'utf8')) as {
       name: string
       hex: string

@@ -18,7 +18,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { type Log, type LogFields, silentLog } from '../../../base/index.ts'
-import { VirtualClock } from '../../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../../test/support/index.ts'
 import { Snapshot } from '../snapshot.ts'
 import { SnapshotFile } from './snapshot-file.ts'
 

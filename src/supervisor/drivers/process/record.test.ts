@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { VirtualClock } from '../../../../lab/testing/index.ts'
+import { VirtualClock } from '../../../../test/support/index.ts'
 import { silentLog } from '../../../base/index.ts'
 import { parseRecord, type ProcessRecord, RecordFile } from './record.ts'
 

@@ -1,0 +1,384 @@
+/**
+ * A balancer and its servers on one machine: Muster and Serf agents, HAProxy, and web servers.
+ * The hosts are loopback addresses, or network namespaces with cables between them (`hosts.ts`).
+ */
+import { execFile } from 'node:child_process'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+import { type AgentStatus, apiRequest, type ServerReport } from '../../src/api/index.ts'
+import { systemClock, systemRandom } from '../../src/base/index.ts'
+import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/index.ts'
+import { classicTemplate } from './classic-template.ts'
+import { type TierHosts, Loopback } from './namespaces.ts'
+import { get } from './get.ts'
+import { eventually, Part, part } from './parts.ts'
+import type { RingAgent } from './ring.ts'
+
+const run = promisify(execFile)
+const ROOT = resolve(import.meta.dirname, '../..')
+const MUSTER = join(ROOT, 'bin/muster')
+export const WEBAPP = join(ROOT, 'dist/webapp.js')
+const PLAIN_WEBAPP = join(ROOT, 'lab/harness/plain-webapp.mjs')
+/**
+ * A shell script that writes its pid in the namespace to a file, and then replaces itself with
+ * the command.
+ */
+const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
+
+/**
+ * A health check that a server passes even on a busy machine. For tests in which no server
+ * hangs.
+ */
+export const PATIENT_CHECK = { http: '/', timeout: '10s' }
+
+/** The ports of a tier. Each part listens on the address of its host. */
+export interface Ports {
+  readonly site: number
+  readonly stats: number
+  readonly gossip: number
+  readonly web: number
+  readonly rpc: number
+}
+
+export const PORTS: Ports = { site: 8080, stats: 1936, gossip: 7946, web: 3000, rpc: 7373 }
+
+/** An agent whose configuration is a file, as `muster agent --config-file` reads it. */
+export interface TierAgent extends RingAgent {
+  readonly directory: string
+  /** The unix socket of the agent's API. */
+  readonly socket: string
+  /** @throws while the agent cannot be reached */
+  status(): Promise<AgentStatus>
+}
+
+/** All processes end with the tier, and its directory is removed. */
+export class Tier implements AsyncDisposable {
+  readonly directory: string
+  readonly ports: Ports
+  /** The `bin/muster` that starts the next agents. */
+  program = MUSTER
+  /** The application of the next servers. */
+  webapp = WEBAPP
+  readonly #hosts: TierHosts
+  readonly #parts: Part[] = []
+
+  protected constructor(
+    hosts: TierHosts,
+    ports = PORTS,
+    directory = mkdtempSync(join(tmpdir(), 'tier-')),
+  ) {
+    this.#hosts = hosts
+    this.ports = ports
+    this.directory = directory
+  }
+
+  /**
+   * Opens a tier for a test. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
+   * @param hosts end with the tier. Default: loopback addresses
+   */
+  static async open(hosts?: TierHosts): Promise<Tier> {
+    const tier = new Tier(hosts ?? (await Loopback.open()))
+    tier.webapp = PLAIN_WEBAPP
+    return tier
+  }
+
+  ip(host: number): string {
+    return this.#hosts.ip(host)
+  }
+
+  gossip(host: number): string {
+    return `${this.ip(host)}:${this.ports.gossip}`
+  }
+
+  get site(): string {
+    return `http://${this.#hosts.siteIp}:${this.ports.site}/`
+  }
+
+  /**
+   * Runs any program on a host. `signal` finds it by its name. @param log a file to append its
+   * output to
+   */
+  run(
+    name: string,
+    command: readonly string[],
+    env: Record<string, string> = {},
+    host = 1,
+    log?: string,
+  ): Part {
+    rmSync(this.#pidFile(name), { force: true })
+    const entered = [...this.#hosts.enter(host), 'sh', '-c', WITH_PID, this.#pidFile(name), ...command]
+    const started = new Part(entered, { ...this.#hosts.env, ...env }, log)
+    this.#parts.push(started)
+    return started
+  }
+
+  /** Runs a command to its end. @returns its output. @throws when it fails */
+  async exec(...command: string[]): Promise<string> {
+    const started = this.run(`command-${this.#parts.length}`, command)
+    const exitCode = await started.exited
+    if (exitCode !== 0)
+      throw new Error(`${command.join(' ')}: exit code ${exitCode}\n${started.output}`)
+    return started.output.trim()
+  }
+
+  /**
+   * Runs a command of `muster` for an agent, as its operator would. @returns its output. @throws
+   * when it fails
+   */
+  ask(agent: TierAgent, ...args: string[]): Promise<string> {
+    return this.exec(process.execPath, MUSTER, ...args, '--socket', agent.socket)
+  }
+
+  /** Sends a signal to a process that `run` has started, or to a pid of the namespace. */
+  async signal(target: string | number, signal: string): Promise<void> {
+    const pid =
+      typeof target === 'number' ? target : Number(readFileSync(this.#pidFile(target), 'utf8'))
+    const [command, ...argv] = this.#hosts.enter(1)
+    await run(command as string, [...argv, 'kill', '-s', signal, String(pid)])
+  }
+
+  /** Starts the sample web application on a host, without an agent. */
+  web(name: string, host: number): Part {
+    return this.run(`${name}-web`, [process.execPath, this.webapp], this.webEnv(name, host), host)
+  }
+
+  /** Starts a real `serf agent`. */
+  async serf(
+    name: string,
+    host: number,
+    flags: readonly string[],
+    env: Record<string, string> = {},
+  ): Promise<RingAgent> {
+    const rpc = `${this.ip(host)}:${this.ports.rpc}`
+    const argv = ['agent', `-node=${name}`, `-bind=${this.gossip(host)}`, `-rpc-addr=${rpc}`, ...flags]
+    const agent = { kind: 'serf' as const, name, rpc, address: this.gossip(host) }
+    const started = this.run(name, [part('serf'), ...argv], env, host)
+    await eventually(
+      () => started.output,
+      output => output.includes('Serf agent running!'),
+    )
+    return { ...agent, part: started }
+  }
+
+  /**
+   * Flags that make a Serf agent join host 1. In the quick profile host 1 has one second to
+   * answer. With `-join`, a late answer would end the agent.
+   */
+  joinQuickly(): string[] {
+    return ['-profile=local', `-retry-join=${this.gossip(1)}`, '-retry-interval=1s']
+  }
+
+  /** Starts `muster agent` on a host. Its directories stay from one start to the next. */
+  muster(
+    name: string,
+    host: number,
+    config: MusterConfig,
+    env: Record<string, string> = {},
+  ): TierAgent {
+    const directory = join(this.directory, name)
+    mkdirSync(directory, { recursive: true })
+    const whole = {
+      ...config,
+      node: { name, ...config.node },
+      cluster: {
+        bind: this.gossip(host),
+        ...config.cluster,
+      },
+      ...{
+        state_dir: join(directory, 's'),
+        run_dir: join(directory, 'r'),
+        api: { socket: join(directory, 'a.sock'), ...config.api },
+      },
+    }
+    writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(whole, undefined, 2)) // JSON is YAML
+    return this.startAgain(name, host, env)
+  }
+
+  /** Starts `muster agent` again with the configuration file that it has. */
+  startAgain(name: string, host: number, env: Record<string, string> = {}): TierAgent {
+    const directory = join(this.directory, name)
+    const socket = join(directory, 'a.sock')
+    const command = [
+      process.execPath,
+      this.program,
+      'agent',
+      '--config-file',
+      join(directory, 'muster.yaml'),
+    ]
+    return {
+      ...{
+        kind: 'muster',
+        name,
+        rpc: `${this.ip(host)}:${this.ports.rpc}`,
+        address: this.gossip(host),
+      },
+      ...{ directory, socket, part: this.run(name, command, env, host) },
+      status: () => apiRequest(socket, 'GET /v1/status'),
+    }
+  }
+
+  /** Starts the balancer `lb` on host 1, with pool `web`. @param check of the pool */
+  balancer(
+    cluster: object = {},
+    more: MusterConfig = {},
+    check: object = { http: '/' },
+    settings: object = {},
+  ): TierAgent {
+    const [site, stats] = [
+      `${this.#hosts.siteIp}:${this.ports.site}`,
+      `${this.ip(1)}:${this.ports.stats}`,
+    ]
+    return this.muster('lb', 1, {
+      node: { tags: { role: 'balancer' } },
+      cluster,
+      balancer: {
+        stats,
+        frontends: { http: { bind: site, pool: 'web' } },
+        pools: { web: { check } },
+        ...settings,
+      },
+      ...more,
+    })
+  }
+
+  /** Starts a server: an agent that joins host 1 and runs the sample application. */
+  backend(name: string, host: number, more: MusterConfig & { restart?: object } = {}): TierAgent {
+    const { restart = {}, ...config } = more
+    const cluster = { join: [this.gossip(1)], ...config.cluster }
+    return this.muster(name, host, { ...config, cluster, services: this.services(name, host, restart) })
+  }
+
+  /** The section `services` for the sample application in pool `web`. */
+  services(name: string, host: number, restart: object = {}): object {
+    const command = [process.execPath, this.webapp]
+    const env = this.webEnv(name, host)
+    return { web: { command, env, pool: 'web', port: this.ports.web, ready: { http: '/' }, restart } }
+  }
+
+  /**
+   * The ids of all POSTs that the sample applications have executed, once for each execution.
+   */
+  executed(): string[] {
+    return readdirSync(this.directory)
+      .filter(name => name.endsWith('.ledger'))
+      .flatMap(name => linesOf(join(this.directory, name)))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.#parts.map(one => one.end('SIGKILL'))) // SIGKILL also ends processes that were stopped
+    await this.#hosts[Symbol.asyncDispose]()
+    rmSync(this.directory, { recursive: true, force: true })
+  }
+
+  #pidFile(name: string): string {
+    return join(this.directory, `${encodeURIComponent(name)}.pid`)
+  }
+
+  protected webEnv(name: string, host: number): Record<string, string> {
+    const ip = this.ip(host)
+    const ledger = join(this.directory, `${name}.ledger`)
+    const names = { SERVER_IP: ip, SERVER_NAME: name, SERVER_TAG: 'test', SERVER_LEDGER: ledger }
+    return { PORT: String(this.ports.web), HOST: ip, ...names }
+  }
+}
+
+export interface MusterConfig {
+  readonly node?: object
+  readonly cluster?: object
+  readonly balancer?: object
+  readonly services?: object
+  readonly services_dir?: string
+  readonly docker?: object
+  readonly acme?: object
+  readonly api?: object
+  readonly dashboard?: object
+  readonly on_harm?: string
+  readonly event_handlers?: readonly string[]
+  readonly stop_timeout?: string
+}
+
+/** The servers of pool `web` in the balancer's status. */
+export async function poolOf(balancer: TierAgent): Promise<readonly ServerReport[]> {
+  const { balancer: report } = await balancer.status()
+  return report?.pools.find(pool => pool.name === 'web')?.servers ?? []
+}
+
+/** The names of the servers in pool `web` that take requests, sorted. */
+export async function readyIn(balancer: TierAgent): Promise<string[]> {
+  const servers = await poolOf(balancer)
+  return servers
+    .filter(server => server.state === 'ready' || server.state === 'up')
+    .map(server => server.name)
+    .sort()
+}
+
+/** Waits until exactly these servers take requests. @param names sorted */
+export async function untilReady(balancer: TierAgent, names: readonly string[]): Promise<void> {
+  const wait = eventually(
+    () => readyIn(balancer),
+    ready => ready.join() === names.join(),
+  )
+  await wait.catch(async (failure: Error) => {
+    const pool = JSON.stringify(await poolOf(balancer))
+    throw new Error(`${failure.message}\nthe pool: ${pool}\n${balancer.part.output.slice(-8_000)}`)
+  })
+}
+
+/** Sends GETs and POSTs to the site, 50 a second unless `config` says otherwise. */
+export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): Load {
+  const usual = { url: tier.site, serverHeader: 'x-backend-name', echo: true }
+  const rate = config.rates === undefined ? { ratePerSecond: 50 } : {}
+  return startLoad({ ...usual, ...rate, ...config }, { clock: systemClock, random: systemRandom })
+}
+
+/**
+ * Ends the load and compares it with the ledgers of the servers. It prints the first failures,
+ * so that a failed run says what users saw.
+ */
+export async function verdictOn(tier: Tier, load: Load): Promise<LoadStats> {
+  await load.stop()
+  load.reconcile(tier.executed())
+  const verdict = load.stats()
+  const failures = verdict.failures.filter(({ countedAs }) => countedAs === 'lost')
+  if (failures.length > 0) console.error('lost:', failures.slice(0, 5), '…', failures.at(-1))
+  return verdict
+}
+
+/**
+ * Sends one GET on a new connection. @returns the name of the server that answered, or the
+ * status if it was not 200
+ */
+export async function ask(url: string): Promise<string> {
+  const { status, headers } = await get(url)
+  const name = headers['x-backend-name']
+  return status === 200 && typeof name === 'string' ? name : `status ${status}`
+}
+
+/** The names of all servers that answer several requests in a row, sorted. */
+export async function askMany(url: string, times = 12): Promise<string[]> {
+  const names = new Set<string>()
+  for (let i = 0; i < times; i++) names.add(await ask(url))
+  return [...names].sort()
+}
+
+/** The lines of a file. Empty while the file does not exist. */
+export function linesOf(path: string): string[] {
+  if (!existsSync(path)) return []
+  return readFileSync(path, 'utf8').split('\n').filter(Boolean)
+}
+
+/** A classic template for port 8080 of host 1. @param more one more line of the backend */
+export function siteTemplate(tier: Tier, more = ''): string {
+  const servers = '{{#each addresses}}  server {{host}} {{ip}}:3000 check\n{{/each}}\n'
+  return classicTemplate({ bind: `${tier.ip(1)}:8080`, backends: `backend web\n  ${more}\n${servers}` })
+}

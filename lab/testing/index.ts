@@ -1,9 +1,0 @@
-/**
- * Tools for tests: virtual time, a balancer on a real HAProxy, and the suite that every engine
- * passes.
- */
-export { classicTemplate, type ClassicTemplate } from './classic-template.ts'
-export { endAll, endings, freshPort, get, rig, type Rig, until, web } from './drivers/haproxy-rig.ts'
-export { spawnSupervise } from './drivers/spawn-supervise.ts'
-export { VirtualClock } from '../simulator/index.ts'
-export { type ConformanceCase, engineConformance, type EnginePair } from './engine-conformance.ts'

@@ -1,0 +1,100 @@
+/** Tests the dashboard's requests to other hosts: their figures, a restart, the stop of a deploy. */
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { eventually } from '../../lab/harness/parts.ts'
+import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { apiRequest } from '../../src/api/index.ts'
+
+const pageTest = test.runIf(process.env['PAGE'])
+const cluster = { encrypt: randomBytes(32).toString('base64') }
+const pidOf = async (agent: TierAgent) => (await agent.status()).services[0]?.pid
+
+async function standUp(tier: Tier) {
+  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const [first, second] = [tier.backend('web-2', 2, { cluster }), tier.backend('web-3', 3, { cluster })]
+  await untilReady(lb, ['web-2', 'web-3'])
+  return { lb, first, second }
+}
+
+test("a host tells another one what a service's children use, and from which release it runs", async () => {
+  await using tier = await Tier.open()
+  const current = join(tier.directory, 'current')
+  const release = (name: string) => {
+    mkdirSync(join(tier.directory, name))
+    rmSync(current, { force: true })
+    symlinkSync(name, current)
+    return realpathSync(current)
+  }
+  const running = release('release-1')
+  const work =
+    'globalThis.kept = Buffer.alloc(1e8, 1); setInterval(() => crypto.getRandomValues(new Uint8Array(6e4)), 1)'
+  const app = { command: `setsid ${process.execPath} -e '${work}' & wait`, cwd: current }
+  const asking = tier.muster('a', 1, { cluster })
+  tier.muster('b', 2, { cluster: { ...cluster, join: [tier.gossip(1)] }, services: { app } })
+  const ask = () => apiRequest(asking.socket, 'GET /v1/host', { node: 'b' })
+  await eventually(ask, ({ services }) => services[0]?.version !== undefined)
+  release('release-2')
+  const { cpu, memory, disk, services } = await eventually(
+    ask,
+    ({ services: [one] }) => Number(one?.memoryBytes) > 1e8 && Number(one?.cpu) > 0,
+  )
+  expect(services).toMatchObject([{ name: 'app', version: running }])
+  expect(services[0]?.startedAtMs).toBeGreaterThan(Date.now() - performance.now())
+  expect(services[0]?.startedAtMs).toBeLessThan(Date.now())
+  expect(services[0]?.memoryBytes).toBeLessThan(memory.usedBytes)
+  expect(Math.min(cpu, disk.freeBytes, Number(services[0]?.diskFreeBytes))).toBeGreaterThan(0)
+})
+
+pageTest('muster restart --on replaces the instance of that host only', async () => {
+  await using tier = await Tier.open()
+  const { first, second } = await standUp(tier)
+  const before = [await pidOf(first), await pidOf(second)]
+  const restart = (...flags: string[]) => tier.ask(first, 'restart', 'web', ...flags)
+  await expect(restart('--on', 'web-9')).rejects.toThrow('web-9 is not a member')
+  await expect(restart('--on', 'lb')).rejects.toThrow('lb has no service web')
+  await expect(restart('--on', '')).rejects.toThrow('exit code 2')
+  await expect(restart('--on', 'web-3', '--everywhere')).rejects.toThrow('only one of')
+  expect(await restart('--on', 'web-3')).toContain('web-3: ready')
+  expect(await pidOf(first)).toBe(before[0])
+  expect(await pidOf(second)).not.toBe(before[1])
+})
+
+pageTest('muster restart --on says that it needs a ring key', async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  tier.backend('web-2', 2)
+  await untilReady(lb, ['web-2'])
+  await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow('only with a ring key')
+})
+
+pageTest('a deploy that is stopped from another host leaves the remaining hosts alone', async () => {
+  await using tier = await Tier.open()
+  const { lb, first, second } = await standUp(tier)
+  const stop = () => tier.ask(second, 'restart', 'web', '--stop')
+  await expect(stop()).rejects.toThrow('no deploy of web runs')
+  const before = [await pidOf(first), await pidOf(second)]
+  const deploy = tier.ask(first, 'restart', 'web', '--everywhere').catch(String)
+  await eventually(
+    () => pidOf(first),
+    pid => pid !== before[0],
+  )
+  await stop()
+  expect(await deploy).toMatch(
+    /exit code 1\n.*web-2: ready.*stopped by \w+ from [\d.]+\n.*still runs there: web-3/s,
+  )
+  expect(await pidOf(second)).toBe(before[1])
+  expect(await tier.ask(lb, 'history', '--kind', 'command')).toMatch(
+    /begun.*--everywhere.*\n.*--stop.*\n.*stopped; 1 of 2 hosts done.*--everywhere/,
+  )
+  expect(await tier.ask(lb, 'top')).toContain('restart web --everywhere: stopped; 1 of 2 hosts done')
+})
+
+pageTest('a deploy goes on to its end although the balancer cannot be told', async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer(cluster, { api: { peer_port: false } }, PATIENT_CHECK)
+  const web = tier.backend('web-2', 2, { cluster })
+  await untilReady(lb, ['web-2'])
+  expect(await tier.ask(web, 'restart', 'web', '--everywhere')).toContain('web-2: ready')
+})

@@ -1,0 +1,112 @@
+/** The files of examples/prometheus in a real Prometheus, beside a ring under load. */
+import { execFileSync } from 'node:child_process'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { parse } from 'yaml'
+import { get } from '../../lab/harness/get.ts'
+import { eventually, part } from '../../lab/harness/parts.ts'
+import { loadOn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+
+const EXAMPLES = join(import.meta.dirname, '../../examples/prometheus')
+const example = (name: string) => readFileSync(join(EXAMPLES, name), 'utf8')
+
+/** A balancer whose certificate ends in two days. */
+function balancerOf(tier: Tier) {
+  const pem = join(tier.directory, 'site.pem')
+  const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=site'
+  execFileSync(part('openssl'), [...request.split(' '), '-keyout', pem, '-out', pem], {
+    stdio: 'ignore',
+  })
+  const tls = { bind: `${tier.ip(1)}:8443`, certificates: pem }
+  const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web', tls } }
+  return tier.balancer({}, { api: { listen: `${tier.ip(1)}:7374` } }, PATIENT_CHECK, { frontends })
+}
+
+/** Starts Prometheus with the example's files. Only the address and the intervals differ. */
+async function startPrometheus(tier: Tier, key: string) {
+  const folder = join(tier.directory, 'prometheus')
+  const file = join(folder, 'prometheus.yml')
+  cpSync(EXAMPLES, folder, { recursive: true })
+  writeFileSync(join(folder, 'lb-1.key'), `${key}\n`)
+  await tier.exec(part('promtool'), 'check', 'config', file) // also checks the rules
+  writeFileSync(file, example('prometheus.yml').replace('10.0.0.1', tier.ip(1)).replaceAll('15s', '2s'))
+  const address = `${tier.ip(9)}:9090`
+  const flags = [
+    `--config.file=${file}`,
+    `--storage.tsdb.path=${folder}/data`,
+    `--web.listen-address=${address}`,
+  ]
+  tier.run('prometheus', [part('prometheus'), ...flags])
+  const query = async (expression: string) => {
+    const { body } = await get(`http://${address}/api/v1/query?query=${encodeURIComponent(expression)}`)
+    const { data, error } = JSON.parse(body) as {
+      data: { result: { value: string[] }[] }
+      error?: string
+    }
+    if (error !== undefined) throw new Error(error)
+    return data.result.map(({ value }) => Number(value[1]))
+  }
+  const untilData = (expression: string) =>
+    eventually(
+      () => query(expression),
+      values => values.length > 0,
+      500,
+    ).catch((cause: unknown) => {
+      throw new Error(`no data for ${expression}`, { cause })
+    })
+  return { query, untilData }
+}
+
+function grafanaQueries(): string[] {
+  const { panels } = JSON.parse(example('grafana.json')) as {
+    panels: { targets: { expr: string }[] }[]
+  }
+  return panels
+    .flatMap(({ targets }) => targets)
+    .map(({ expr }) => expr.replaceAll('$balancer', 'lb-1').replaceAll('$__rate_interval', '1m'))
+}
+
+test.runIf(process.env['PAGE'])(
+  'Prometheus has data for each panel, and each alert follows its trouble',
+  async () => {
+    await using tier = await Tier.open()
+    const lb = balancerOf(tier)
+    const web = tier.backend('web-2', 2)
+    await untilReady(lb, ['web-2'])
+    await using _load = loadOn(tier)
+    const { secret } = JSON.parse(await tier.ask(lb, 'dashboard', '--metrics', '-o', 'json')) as {
+      secret: string
+    }
+    const { query, untilData } = await startPrometheus(tier, secret)
+    const alerts = new Set<string>()
+    const untilAlert = (name: string, state = 'pending|firing') => {
+      alerts.add(name)
+      return untilData(`ALERTS{alertname="${name}", alertstate=~"${state}"}`)
+    }
+
+    await untilData('muster_requests_total{pool="web"} > 100')
+    for (const expression of grafanaQueries()) await untilData(expression)
+    const url = `http://${tier.ip(1)}:7374/metrics`
+    expect((await get(url)).status).toBe(401)
+    const input = await (await fetch(url, { headers: { authorization: `Bearer ${secret}` } })).text()
+    execFileSync(part('promtool'), ['check', 'metrics'], { input })
+    await untilAlert('MusterCertificateEnds')
+    expect(await query('ALERTS{alertname="MusterUsersAffected"}')).toEqual([])
+
+    const pid = (await web.status()).services[0]?.pid as number
+    await tier.signal('web-2', 'KILL') // so that nothing starts the service again
+    await tier.signal(pid, 'KILL')
+    await untilAlert('MusterUsersAffected', 'firing')
+    expect(await query('muster_pool_servers{state="ready"}')).toEqual([0])
+    await untilData('muster_requests_failed_total > 0')
+    await untilAlert('MusterNeedsLook')
+
+    await tier.signal('lb', 'KILL')
+    await untilAlert('MusterBalancerSilent')
+    const { groups } = parse(example('muster-alerts.yml')) as {
+      groups: { rules: { alert: string }[] }[]
+    }
+    expect(alerts).toEqual(new Set(groups.flatMap(({ rules }) => rules.map(({ alert }) => alert))))
+  },
+)

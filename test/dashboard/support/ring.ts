@@ -1,0 +1,126 @@
+/** A real ring under load whose servers can get faults: the balancer `lb`, and `web-1` to `web-3`. */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Load } from '../../../lab/load/index.ts'
+import { type Browser, openPage, type Page } from '../../../lab/harness/browser.ts'
+import { Hosts } from '../../../lab/harness/hosts.ts'
+import { eventually } from '../../../lab/harness/parts.ts'
+import {
+  loadOn,
+  type MusterConfig,
+  Tier,
+  type TierAgent,
+  untilReady,
+  WEBAPP,
+} from '../../../lab/harness/tier.ts'
+import { apiRequest, type Verdict } from '../../../src/api/index.ts'
+
+export const SERVERS = ['web-1', 'web-2', 'web-3'] as const
+export type ServerName = (typeof SERVERS)[number]
+const ENCRYPT = 'c2l4dGVlbiBieXRlIGtleQ=='
+
+export interface RingOptions {
+  /** Settings of the pool `web`. */
+  readonly pool?: object
+  readonly config?: (tier: Tier) => MusterConfig
+  /** Gives the balancer a disk of 4 MB for its state. */
+  readonly hasSmallDisk?: boolean
+}
+
+export class Ring implements AsyncDisposable {
+  readonly hosts: Hosts
+  readonly tier: Tier
+  lb!: TierAgent
+  load!: Load
+  readonly agents = {} as Record<ServerName, TierAgent>
+
+  private constructor(hosts: Hosts, tier: Tier) {
+    this.hosts = hosts
+    this.tier = tier
+  }
+
+  static async open(options: RingOptions = {}): Promise<Ring> {
+    const hosts = await Hosts.open([1, 2, 3, 4])
+    const ring = new Ring(hosts, await Tier.open(hosts))
+    await ring.#start(options).catch(async (failure: unknown) => {
+      await ring[Symbol.asyncDispose]()
+      throw failure
+    })
+    return ring
+  }
+
+  hostOf(server: ServerName): number {
+    return SERVERS.indexOf(server) + 2
+  }
+
+  /** @param fault one of `fault.mjs`, or '' */
+  setFault(server: ServerName, fault: string): void {
+    writeFileSync(join(this.tier.directory, `${server}.fault`), fault)
+  }
+
+  async pidOf(server: ServerName): Promise<number> {
+    return (await this.agents[server].status()).services[0]?.pid as number
+  }
+
+  async verdict(): Promise<Verdict> {
+    return (await apiRequest(this.lb.socket, 'GET /v1/site')).site.verdict
+  }
+
+  /** Opens the link that `muster dashboard` prints. */
+  async openPage(browser: Browser, options?: Parameters<typeof openPage>[2]): Promise<Page> {
+    const output = await this.tier.exec(
+      'env',
+      'SUDO_USER=anna',
+      process.execPath,
+      this.tier.program,
+      'dashboard',
+      '--socket',
+      this.lb.socket,
+    )
+    const page = await openPage(browser, /http\S+/.exec(output)?.[0] as string, options)
+    await page.getByText('web-1').first().waitFor()
+    return page
+  }
+
+  /** Counts the requests of the load that have got no good answer. */
+  failedCount(): number {
+    const { lost, unknown } = this.load.stats()
+    return lost + unknown
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    const stopped = this.load?.stop()
+    await this.tier[Symbol.asyncDispose]()
+    await stopped
+  }
+
+  async #start({ pool, config, hasSmallDisk }: RingOptions): Promise<void> {
+    const { tier, hosts } = this
+    if (hasSmallDisk) {
+      mkdirSync(join(tier.directory, 'lb/s'), { recursive: true })
+      await tier.exec('mount', '-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', join(tier.directory, 'lb/s'))
+    }
+    const cluster = { encrypt: ENCRYPT }
+    const dashboard = { listen: `${hosts.siteIp}:7375`, name: 'Shop' }
+    const pools = { web: { check: { http: '/' }, ...pool } }
+    this.lb = tier.balancer(cluster, { dashboard, ...config?.(tier) }, {}, { pools })
+    for (const name of SERVERS) {
+      const host = this.hostOf(name)
+      const { web } = tier.services(name, host) as { web: { env: object } }
+      const preload = join(import.meta.dirname, 'fault.mjs')
+      const command = [process.execPath, '--max-old-space-size=48', '--import', preload, WEBAPP]
+      const env = { ...web.env, FAULT: join(tier.directory, `${name}.fault`) }
+      const services = { web: { ...web, command, env } }
+      this.agents[name] = tier.muster(name, host, {
+        cluster: { ...cluster, join: [tier.gossip(1)] },
+        services,
+      })
+    }
+    await untilReady(this.lb, SERVERS)
+    await eventually(
+      () => this.verdict(),
+      ({ detail }) => detail.includes('3 of 3') || config !== undefined,
+    )
+    this.load = loadOn(tier, { timeoutMs: 40_000 })
+  }
+}

@@ -1,0 +1,173 @@
+/** Hand-written states of a site, which a real ring shows only with much effort. */
+import type { SitePool, SiteReport, SiteServer } from '../../../src/api/index.ts'
+
+/** The agent's clock. It is years behind that of the browser. */
+export const NOW_MS = Date.UTC(2020, 11, 18, 14, 3, 52)
+const DAY_MS = 86_400_000
+const CRASH = 'Its last error: “connect ECONNREFUSED 10.0.0.31:5432”.'
+/** HTML, control characters, a change of the writing direction, and 100 kB without a space. */
+export const BAD_TEXT = `<img src=x onerror="document.title='hacked'">\u0007\u001b[31m\u202e${'W'.repeat(100_000)}`
+
+const crashed = {
+  state: 'out',
+  needsLook: true,
+  note: 'keeps crashing',
+  errorLine: 'Error: connect ECONNREFUSED 10.0.0.31:5432',
+  sentence: `It ended 42 s ago with exit status 1. ${CRASH}`,
+} as const
+const drained = {
+  state: 'drained',
+  note: 'drained by anna',
+  sentence: 'anna drains it: “new disk”',
+} as const
+
+/** @param unusual by the number of the server, which begins at 1 */
+function pool(
+  name: string,
+  count: number,
+  unusual: Record<number, Partial<SiteServer>> = {},
+): SitePool {
+  const servers = Array.from({ length: count }, (_, index): SiteServer => {
+    const member = `${name}-${index + 1}`
+    const names = {
+      id: `${name}/${member}:3000`,
+      name: member,
+      member,
+      address: `10.0.0.${index + 11}:3000`,
+    }
+    return { ...names, state: 'ready', needsLook: false, note: '', ...unusual[index + 1] }
+  })
+  return { name, servers }
+}
+
+function change(agoS: number, what: string, why: string, who = '') {
+  return { atMs: NOW_MS - agoS * 1000, what, why, who, isTrouble: what.includes('crashed') }
+}
+
+const well: SiteReport = {
+  name: 'shop',
+  colour: '#6d4bb0',
+  node: 'lb-1',
+  hears: { alive: 8, all: 8 },
+  verdict: { harm: 'none', trouble: 'All is well.', users: '', detail: '6 of 6 servers take traffic.' },
+  problems: [],
+  addresses: [':80', ':443'],
+  balancers: [{ name: 'lb-1' }, { name: 'lb-2' }],
+  pools: [pool('web', 3), pool('api', 3)],
+  routes: [
+    { host: 'shop.example', path: '/api', pool: 'api', certificateEndMs: NOW_MS + 61 * DAY_MS },
+    { host: 'shop.example', pool: 'web', certificateEndMs: NOW_MS + 61 * DAY_MS },
+  ],
+  jobs: [],
+  changes: [change(2750, 'web was restarted', 'one server after another', 'anna@lb-1')],
+}
+
+const crashing: SiteReport = {
+  ...well,
+  verdict: {
+    harm: 'reserve',
+    trouble: 'web-2 keeps crashing.',
+    users: 'Users are not affected.',
+    detail: `${CRASH} web-1 and web-3 carry its traffic.`,
+    sinceMs: NOW_MS - 154_000,
+    server: 'web/web-2:3000',
+  },
+  next: { advice: 'Read its log.', command: 'muster logs app --everywhere' },
+  pools: [pool('web', 3, { 2: crashed }), pool('api', 3, { 2: drained })],
+  jobs: [
+    {
+      title: 'Draining api-2',
+      note: '3 requests left',
+      progress: 0.8,
+      stop: {
+        label: 'Take it back',
+        command: 'muster drain --undo api-2',
+        method: 'DELETE',
+        path: '/v1/drain?server=api-2',
+      },
+    },
+  ],
+  changes: [
+    change(42, 'web-2 crashed, 4th time', 'exit status 1'),
+    change(81, 'api-2 drained', '“new disk”', 'anna@lb-1'),
+    ...well.changes,
+  ],
+}
+
+const bad = BAD_TEXT
+export const SITES = {
+  well,
+  crashing,
+  hurt: {
+    ...crashing,
+    verdict: {
+      harm: 'users',
+      trouble: 'web has no server left.',
+      users: 'Users are waiting.',
+      detail: `${CRASH} api is not affected.`,
+      sinceMs: NOW_MS - 20_000,
+    },
+    pools: [pool('web', 3, { 1: crashed, 2: crashed, 3: crashed }), pool('api', 1)],
+  },
+  troubles: {
+    ...crashing,
+    problems: [
+      { sentence: 'the certificate of shop.example ends in 3 days' },
+      { sentence: 'api-1 answers slowly', server: 'api/api-1:3000' },
+    ],
+    balancers: [{ name: 'lb-1' }, { name: 'lb-2', problem: 'does not answer' }, { name: 'lb-3' }],
+    pools: [
+      pool('web', 3, { 2: { ...crashed, unreachable: 'the ring has no key' } }),
+      pool('api', 2, { 1: { needsLook: true, note: 'slow' }, 2: { member: undefined } }),
+    ],
+    routes: [
+      { host: 'shop.example', pool: 'web', certificateEndMs: NOW_MS + 3.5 * DAY_MS },
+      { pool: 'api' },
+    ],
+  },
+  large: {
+    ...crashing,
+    pools: [pool('web', 200, { 2: crashed, 77: drained }), pool('api', 1), pool('new', 0)],
+  },
+  pools: {
+    ...well,
+    pools: Array.from({ length: 30 }, (_, index) => pool(`site${index}`, 1 + (index % 2))),
+    routes: Array.from({ length: 30 }, (_, index) => ({
+      host: `site${index}.example`,
+      pool: `site${index}`,
+    })),
+  },
+  first: {
+    ...well,
+    name: undefined,
+    colour: undefined,
+    hears: { alive: 1, all: 1 },
+    verdict: {
+      harm: 'reserve',
+      trouble: 'web has no server yet.',
+      users: 'No requests come.',
+      detail: '',
+    },
+    balancers: [{ name: 'lb-1' }],
+    pools: [pool('web', 0)],
+    routes: [{ pool: 'web' }],
+    changes: [],
+  },
+  bad: {
+    ...crashing,
+    name: bad,
+    colour: bad,
+    node: bad,
+    verdict: { ...crashing.verdict, trouble: bad, detail: bad },
+    problems: Array.from({ length: 20 }, (_, index) => ({ sentence: index + bad })),
+    next: { advice: bad, command: bad },
+    addresses: [bad, ':1', ':2'],
+    balancers: [{ name: bad, problem: bad }],
+    pools: [
+      { ...pool('web', 3, { 2: { ...crashed, name: bad, note: bad, sentence: bad } }), name: bad },
+    ],
+    routes: [{ host: bad, path: bad, pool: bad, certificateEndMs: 0 }],
+    jobs: [{ title: bad, note: bad }],
+    changes: [change(5, bad, bad, bad)],
+  },
+} satisfies Record<string, SiteReport>

@@ -1,0 +1,200 @@
+/** Twenty kinds of trouble, and what the headline must say of each. */
+import { execFileSync } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect } from 'vitest'
+import { eventually } from '../../../lab/harness/parts.ts'
+import { loadOn } from '../../../lab/harness/tier.ts'
+import type { Harm } from '../../../src/api/index.ts'
+import { type Ring, type RingOptions, type ServerName, SERVERS } from './ring.ts'
+
+export interface Trouble extends RingOptions {
+  /** Starts the trouble. */
+  readonly cause: (ring: Ring) => Promise<unknown> | void
+  readonly headline: RegExp
+  readonly detail?: RegExp
+  /** Absent: `reserve`, or `users` if enough requests have failed. */
+  readonly harm?: Harm
+  /** The step that the page advises. */
+  readonly next?: RegExp
+  /** Checks an effect on users that the ring's own load cannot see. @returns the result in words */
+  readonly confirm?: (ring: Ring) => Promise<string>
+  /** True if the trouble ends by itself within seconds. */
+  readonly isShort?: boolean
+  /** The time until the headline names web-2. */
+  readonly withinMs?: number
+}
+
+const signal = async (ring: Ring, name: string) => ring.tier.signal(await ring.pidOf('web-2'), name)
+const fault =
+  (name: string, servers: readonly ServerName[] = ['web-2']) =>
+  (ring: Ring) => {
+    for (const server of servers) ring.setFault(server, name)
+  }
+/** A fault that only a new process has. */
+const startWith = (name: string) => async (ring: Ring) => {
+  ring.setFault('web-2', name)
+  await ring.tier.ask(ring.agents['web-2'], 'restart', 'web', '--no-wait')
+}
+const drain = (ring: Ring, server: string, ...flags: string[]) =>
+  ring.tier.ask(ring.lb, 'drain', server, ...flags)
+
+/** All requests over HTTPS fail because of the certificate's date. A client that ignores it loses none. */
+async function confirmExpiry({ tier, hosts }: Ring): Promise<string> {
+  const statsOf = async (insecure: boolean) => {
+    await using load = loadOn(tier, { url: `https://${hosts.siteIp}:8443/`, insecure })
+    await eventually(
+      () => load.stats(),
+      ({ good, lost }) => good + lost >= 50,
+    )
+    return await load.stop()
+  }
+  const { good, lost, failures } = await statsOf(false)
+  expect(good).toBe(0)
+  for (const { what } of failures) expect(what).toMatch(/expired/i)
+  expect(await statsOf(true)).toMatchObject({ lost: 0, unknown: 0 })
+  return `All ${lost} requests over HTTPS failed: ${failures[0]?.what}.`
+}
+
+export const TROUBLES: Readonly<Record<string, Trouble>> = {
+  'process killed': {
+    cause: ring => signal(ring, 'KILL'),
+    headline: /web-2 crashed\./,
+    detail: /SIGKILL/,
+    isShort: true,
+    withinMs: 1_000,
+  },
+  'crash loop': {
+    cause: fault('crash'),
+    headline: /web-2 keeps crashing\./,
+    detail: /ECONNREFUSED 10\.0\.0\.31:5432.*web-1 and web-3 carry/,
+    next: /muster logs web --everywhere$/,
+  },
+  'out of memory': {
+    cause: fault('out-of-memory'),
+    headline: /web-2 (crashed|keeps crashing)\./,
+    detail: /out of memory/,
+  },
+  frozen: {
+    cause: ring => signal(ring, 'STOP'),
+    headline: /web-2 is frozen\./,
+    next: /on web-2\. kill -CONT \d+$/,
+    withinMs: 4_000,
+  },
+  slow: {
+    cause: fault('slow'),
+    headline: /web-2 is slow\. No request fails, but some are slow\./,
+    detail: /only (half|a quarter) of/,
+  },
+  'wrong port': {
+    cause: startWith('wrong-port'),
+    headline: /web-2 listens on the wrong port\./,
+    detail: /3001/,
+  },
+  'never ready': { cause: startWith('never-ready'), headline: /web-2 is not ready\./ },
+  'check fails': {
+    cause: fault('check-fails'),
+    headline: /web-2 fails the health check\./,
+    detail: /500/,
+  },
+  'application answers 500': {
+    cause: fault('errors', SERVERS),
+    headline: /requests failed\. web-1, web-2 and web-3 answer with errors\./,
+    detail: /^All requests fail now\./,
+    harm: 'users',
+  },
+  'host cut off': {
+    cause: ring => ring.hosts.cutLink(3),
+    headline: /web-2 does not answer\./,
+    withinMs: 4_000,
+  },
+  'agent killed': {
+    cause: ring => ring.tier.signal('web-2', 'KILL'),
+    headline: /The agent of web-2 does not answer\./,
+  },
+  'HAProxy killed': {
+    cause: async ring =>
+      ring.tier.signal((await ring.lb.status()).balancer?.haproxy.pid as number, 'KILL'),
+    headline: /No request gets through\. HAProxy on lb is down\./,
+    isShort: true,
+    harm: 'users',
+  },
+  'pool empty': {
+    cause: fault('crash', SERVERS),
+    headline:
+      /Users are waiting\..* Pool web has no server, and web-1, web-2 and web-3 keep crashing\./,
+    detail: /ECONNREFUSED/,
+    harm: 'users',
+  },
+  'queue full': {
+    pool: { max_connections: 1, timeouts: { queue: '1s' } },
+    cause: fault('slow', SERVERS),
+    headline: /requests failed\. Pool web is overloaded\./,
+    harm: 'users',
+  },
+  'disk full': {
+    hasSmallDisk: true,
+    cause: async ring => {
+      await ring.tier.exec('sh', '-c', `cat /dev/zero > ${ring.lb.directory}/s/full; true`)
+      // The journal needs a new block of the disk only after some records.
+      for (let i = 0; i < 4; i++)
+        await ring.tier.exec(
+          process.execPath,
+          ring.tier.program,
+          'tags',
+          '--socket',
+          ring.agents['web-1'].socket,
+          '--set',
+          `x=${String(i).repeat(400)}`,
+        )
+    },
+    headline: /The disk of lb is full or read-only\./,
+  },
+  drained: {
+    cause: ring => drain(ring, 'web-2', '--reason', 'new disk'),
+    headline: /^All is well\.$/,
+    detail: /web-2 is drained on purpose/,
+    harm: 'none',
+  },
+  'last server drained': {
+    cause: async ring => {
+      for (const server of SERVERS) await drain(ring, server, '--force', '--reason', 'a test')
+    },
+    headline: /Users get no answer\..* Pool web has no server\./, // requests do not wait for a planned stop
+    detail: /drained by/,
+    next: /muster drain --undo web-\d$/,
+    harm: 'users',
+  },
+  'certificate expired': {
+    cause: async ({ tier, lb, hosts }) => {
+      const [pem, file] = [join(tier.directory, 'old.pem'), join(lb.directory, 'muster.yaml')]
+      const request = `openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop.example -keyout ${pem}`
+      execFileSync(
+        'sh',
+        [
+          '-c',
+          `${request} > ${pem}.csr && openssl x509 -req -in ${pem}.csr -key ${pem} -days -1 >> ${pem}`,
+        ],
+        { stdio: 'ignore' },
+      )
+      const config = JSON.parse(readFileSync(file, 'utf8'))
+      config.balancer.frontends.https = {
+        pool: 'web',
+        tls: { bind: `${hosts.siteIp}:8443`, certificates: [pem] },
+      }
+      writeFileSync(file, JSON.stringify(config))
+      await tier.ask(lb, 'apply').catch(() => undefined) // it warns
+    },
+    headline: /Browsers refuse to connect\. The certificate old\.pem has expired\./,
+    confirm: confirmExpiry,
+    harm: 'users',
+  },
+  'ring split': {
+    cause: ring => Promise.all([3, 4].map(host => ring.hosts.cutLink(host, ['gossip']))),
+    headline: /lb is probably cut off from other hosts\./,
+  },
+  'this agent alone': {
+    cause: ring => ring.hosts.cutLink(1, ['gossip']),
+    headline: /lb hears no other host\./,
+  },
+}

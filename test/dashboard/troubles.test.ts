@@ -1,0 +1,238 @@
+/**
+ * The dashboard in Chromium, beside a real ring under load. `npm test` runs one trouble;
+ * `npm run test:page` runs all. With `PICTURES=DIR`, it saves a picture of each state.
+ */
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import {
+  axeFindings,
+  type Browser,
+  headlineOn,
+  type Page,
+  PHONE,
+  startBrowser,
+  WIDE,
+} from '../../lab/harness/browser.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import { sleep, systemClock } from '../../src/base/index.ts'
+import { Ring } from './support/ring.ts'
+import { TROUBLES } from './support/troubles.ts'
+
+const IS_FULL = process.env['PAGE'] !== undefined
+const PICTURES = process.env['PICTURES']
+/** After this time, the figures are those of the trouble. */
+const SETTLE_MS = 2_500
+const full = test.runIf(IS_FULL)
+
+let browser: Browser
+beforeAll(async () => {
+  browser = await startBrowser()
+})
+afterAll(() => browser.close())
+
+interface Shown {
+  readonly atMs: number
+  readonly headline: string
+  readonly detail: string
+  readonly isRed: boolean
+}
+
+/** Notes each headline of the page, also one that stays only for a moment. */
+async function follow(page: Page): Promise<() => Promise<Shown[]>> {
+  await page.evaluate(`{
+    window.shown = []
+    const note = () => {
+      const [headline, detail = ''] = ['h1', '.detail'].map(part => document.querySelector(part)?.textContent.trim())
+      const last = shown.at(-1)
+      if (last?.headline === headline && last.detail === detail) return
+      shown.push({ atMs: Date.now(), headline, detail, isRed: document.querySelector('.verdict.users') !== null })
+    }
+    new MutationObserver(note).observe(document.body, { subtree: true, childList: true, characterData: true })
+    note()
+  }`)
+  return () => page.evaluate<Shown[]>('shown')
+}
+
+const untilHeadline = (page: Page, words: RegExp) =>
+  eventually(
+    () => headlineOn(page),
+    text => words.test(text),
+  )
+
+/** Runs axe-core on the page as it is: light, dark, and on a phone. */
+async function checkViews(page: Page, name: string): Promise<void> {
+  const views = { light: [WIDE, 'light'], dark: [WIDE, 'dark'], phone: [PHONE, 'light'] } as const
+  for (const [view, [{ viewport }, colorScheme]] of Object.entries(views)) {
+    await page.setViewportSize(viewport)
+    await page.emulateMedia({ colorScheme })
+    if (PICTURES)
+      await page.screenshot({ path: join(PICTURES, `${name.replaceAll(' ', '-')}-${view}.png`) })
+    expect(await axeFindings(page)).toEqual([])
+  }
+  await page.setViewportSize(WIDE.viewport)
+}
+
+const troubles = Object.entries(TROUBLES).filter(([name]) => IS_FULL || name === 'crash loop')
+
+test.each(troubles)('the headline is true, and agrees with the load: %s', async (name, trouble) => {
+  await using ring = await Ring.open(trouble)
+  await using page = await ring.openPage(browser)
+  const allShown = await follow(page)
+  await eventually(
+    () => ring.load.stats().good,
+    good => good >= 50,
+  )
+  await trouble.cause(ring)
+  const causedMs = Date.now()
+
+  const fits = ({ headline, detail }: Shown) =>
+    trouble.headline.test(headline) && (trouble.detail?.test(detail) ?? true)
+  const shown = await eventually(allShown, all => all.some(fits))
+  const { headline, isRed } = shown.find(fits) as Shown
+  if (trouble.harm !== undefined) expect(isRed).toBe(trouble.harm === 'users')
+  const namedMs = (shown.find(one => one.headline.includes('web-2'))?.atMs ?? 0) - causedMs
+  const { next } = trouble
+  if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
+  if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
+  if (IS_FULL) await checkViews(page, name)
+
+  const confirmed = (await trouble.confirm?.(ring)) ?? ''
+  await ring.load.stop()
+  const failed = ring.failedCount()
+  // Requests that never reach HAProxy cannot be counted. The headline says that none gets through.
+  const isCountable = name !== 'HAProxy killed'
+  const countIn = (text: string) => Number(/(\d+) requests? failed/.exec(text)?.[1] ?? 0)
+  const last = await eventually(
+    () => headlineOn(page),
+    text => !isCountable || countIn(text) === failed,
+    100,
+    10_000,
+  )
+  if (failed > 0) expect(last).not.toMatch(/not affected|All is well/)
+  if (!IS_FULL) return
+  if (trouble.withinMs !== undefined) expect(namedMs).toBeLessThan(trouble.withinMs)
+  console.log(
+    `${name}${trouble.withinMs ? ` (${namedMs} ms)` : ''}: "${headline}" At the end, with ${failed} failed: "${last}" ${confirmed}`,
+  )
+})
+
+full('the slider and muster history --at say what the page showed live', async () => {
+  await using ring = await Ring.open()
+  await using page = await ring.openPage(browser)
+  const allShown = await follow(page)
+  const moments: number[] = []
+  const pick = async () => {
+    await sleep(systemClock, 300 + Math.random() * 3_000)
+    moments.push(Date.now())
+    await sleep(systemClock, 300)
+  }
+  await pick()
+  ring.setFault('web-2', 'crash')
+  await pick()
+  ring.setFault('web-3', 'check-fails')
+  await untilHeadline(page, /web-2.*web-3|web-3.*web-2/)
+  await pick()
+  await checkViews(page, 'two troubles')
+  ring.setFault('web-1', 'errors')
+  await untilHeadline(page, /requests failed/)
+  await pick()
+  for (const server of ['web-1', 'web-2', 'web-3'] as const) ring.setFault(server, '')
+  await ring.tier.ask(ring.lb, 'restart', 'web', '--on', 'web-2')
+  await untilHeadline(page, /It is over/)
+  await pick()
+  await checkViews(page, 'over')
+
+  const live = await allShown()
+  for (const atMs of moments) {
+    // A headline needs a moment to reach the browser, so two can be right at a change.
+    const indexAt = (ms: number) => live.findLastIndex(one => one.atMs <= ms)
+    const showed = live.slice(indexAt(atMs), indexAt(atMs + 200) + 1).map(({ headline }) => headline)
+    await page.evaluate(`location.hash = 'at=${atMs}'`)
+    await page.getByText('this page said').waitFor()
+    const inSlider = await eventually(
+      () => headlineOn(page),
+      text => showed.includes(text),
+      100,
+      10_000,
+    )
+    const inHistory = await ring.tier.ask(ring.lb, 'history', '--at', new Date(atMs).toISOString())
+    expect(inHistory.split('\n')).toContain(inSlider)
+    console.log(`${new Date(atMs).toISOString()}: "${inSlider}"`)
+    if (atMs === moments[2]) await checkViews(page, 'past')
+    await page.getByText('Back to live').click()
+  }
+})
+
+full('a wanted drain does not hide a trouble, and is not part of it', async () => {
+  await using ring = await Ring.open()
+  await using page = await ring.openPage(browser)
+  await ring.tier.ask(ring.lb, 'drain', 'web-1', '--reason', 'new kernel')
+  ring.setFault('web-3', 'check-fails')
+  await untilHeadline(page, /^web-3 fails the health check\. Users are not affected\.$/)
+  await page.getByText('web-1 is drained').waitFor()
+  if (PICTURES) await sleep(systemClock, SETTLE_MS)
+  await checkViews(page, 'drain and trouble')
+  ring.setFault('web-3', '')
+  await page.getByText('Earlier, web-3 failed the health check').waitFor()
+  await checkViews(page, 'drain and trouble over')
+  expect(ring.failedCount()).toBe(0)
+})
+
+full(
+  'an open page says that its agent is gone, and is right again soon after the next one is up',
+  async () => {
+    await using ring = await Ring.open()
+    await using page = await ring.openPage(browser)
+    const ends = {
+      killed: [() => ring.tier.signal('lb', 'KILL'), /no contact|not answer/i],
+      'handed over': [() => ring.tier.ask(ring.lb, 'handover'), /restarts/],
+    } as const
+    for (const [how, [end, words]] of Object.entries(ends)) {
+      await end()
+      const said = await untilHeadline(page, words)
+      await checkViews(page, `agent ${how} here`)
+      ring.lb = ring.tier.startAgain('lb', 1)
+      await eventually(
+        () => ring.verdict().catch(() => undefined),
+        verdict => verdict !== undefined,
+      )
+      const upMs = Date.now()
+      await untilHeadline(page, /^All is well/)
+      console.log(`${how}: "${said}" Right again after ${Date.now() - upMs} ms`)
+      expect(Date.now() - upMs).toBeLessThan(2_000)
+    }
+    await ring.tier.signal('lb', 'STOP')
+    await untilHeadline(page, ends.killed[1])
+    await ring.tier.signal('lb', 'CONT')
+    await untilHeadline(page, /^All is well/)
+    expect(ring.failedCount()).toBe(0)
+  },
+)
+
+full('the buttons drain, take back and restart, and muster history names the person', async () => {
+  await using ring = await Ring.open()
+  await using page = await ring.openPage(browser)
+  const hosts = new Set<string>()
+  page.on('request', request => hosts.add(new URL(request.url()).host))
+  await page.reload()
+  const press = (name: string) =>
+    page.locator('.card').getByRole('button', { name, exact: true }).press('Enter')
+  await page.locator('[data-id="web/web-2:3000"]').press('Enter')
+  await page.locator('.card').getByText('listening on').waitFor()
+  await checkViews(page, 'card')
+  await press('Drain')
+  await page.getByText('web-2 is drained on purpose').waitFor()
+  await press('Take it back')
+  await page.getByText('3 of 3 servers take traffic').waitFor()
+  const pid = await ring.pidOf('web-2')
+  await press('Restart')
+  await eventually(
+    () => ring.pidOf('web-2'),
+    now => now !== undefined && now !== pid,
+  )
+  const history = await ring.tier.ask(ring.lb, 'history', '--kind', 'command')
+  for (const command of ['drain web-2', 'drain --undo web-2', 'restart web'])
+    expect(history).toMatch(new RegExp(`anna@lb, dashboard .* ${command}`))
+  expect([...hosts]).toEqual([`${ring.hosts.siteIp}:7375`])
+  expect(ring.failedCount()).toBe(0)
+})

@@ -1,0 +1,219 @@
+/** The built page in Chromium, with hand-written reports. `PAGE=1` checks each state in each view. */
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import {
+  axeFindings,
+  type Browser,
+  headlineOn,
+  openPage,
+  type Page,
+  PHONE,
+  startBrowser,
+  WIDE,
+} from '../../lab/harness/browser.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import { ScriptedSite } from './support/scripted-site.ts'
+import { NOW_MS, SITES } from './support/sites.ts'
+
+const VIEWS = {
+  light: { ...WIDE, colorScheme: 'light' },
+  dark: { ...WIDE, colorScheme: 'dark' },
+  tablet: { viewport: { width: 800, height: 1000 } },
+  phone: PHONE,
+  'small dark phone': { viewport: { width: 320, height: 600 }, colorScheme: 'dark' },
+} as const
+const IS_FULL = process.env['PAGE'] === '1'
+const CRASHING = 'web-2 keeps crashing. Users are not affected.'
+
+let browser: Browser
+beforeAll(async () => {
+  browser = await startBrowser()
+})
+afterAll(() => browser.close())
+
+const untilHeadline = (page: Page, start: string) =>
+  eventually(
+    () => headlineOn(page),
+    text => text.startsWith(start),
+    20,
+  )
+const focusOn = (page: Page) =>
+  page.evaluate<string>(
+    '(({ ariaLabel, innerText }) => ariaLabel ?? innerText)(document.activeElement)',
+  )
+const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
+
+/** The findings of axe-core, and whether the page is wider than its window. */
+async function flawsOf(page: Page): Promise<string[]> {
+  const isTooWide = await page.evaluate('document.documentElement.scrollWidth > innerWidth')
+  return [...(await axeFindings(page)), ...(isTooWide ? ['it scrolls sideways'] : [])]
+}
+
+for (const [state, site] of Object.entries(SITES))
+  for (const [view, options] of Object.entries(VIEWS))
+    test.runIf(IS_FULL || `${state} ${view}` === 'troubles light')(
+      `everybody can read the state "${state}" in the view "${view}"`,
+      async () => {
+        await using agent = await ScriptedSite.start(site)
+        await using page = await openPage(browser, agent.link(), options)
+        expect(await flawsOf(page)).toEqual([])
+        if (!IS_FULL || state === 'first') return
+        await page.locator('.server').first().click()
+        await page.getByText('Processor').waitFor()
+        expect(await flawsOf(page)).toEqual([])
+        await page.evaluate(`location.hash = 'at=${NOW_MS - 10_000}'`)
+        await page.getByText('this page said').waitFor()
+        expect(await flawsOf(page)).toEqual([])
+      },
+    )
+
+test('the page shows a second trouble, foreign texts as short plain text, and 200 servers as dots', async () => {
+  await using agent = await ScriptedSite.start(SITES.troubles)
+  await using page = await openPage(browser, agent.link())
+  expect(await page.locator('.problems li').allInnerTexts()).toEqual([
+    'the certificate of shop.example ends in 3 days.',
+    'api-1 answers slowly.',
+  ])
+  expect(await page.locator('.routes').innerText()).toContain('3 days left') // by the agent's clock
+  expect(await page.locator('.card').innerText()).toContain(
+    'No log and no restart: the ring has no key.',
+  )
+  expect(await button(page, 'Restart').count()).toBe(0)
+
+  agent.show(SITES.bad)
+  await untilHeadline(page, '<img src=x')
+  const text = await page.locator('body').innerText()
+  expect(text.replace(/\s/g, '')).not.toMatch(/[\p{C}]|W{1001}/u)
+  expect(await page.locator('img').count()).toBe(0)
+  expect(await headlineOn(page)).toMatch(/… Users are not affected.$/)
+
+  agent.show(SITES.large)
+  await untilHeadline(page, CRASHING)
+  expect(await page.locator('.server b').allInnerTexts()).toEqual(['web-2', 'web-77', 'api-1'])
+  expect(await page.locator('.dots button').count()).toBe(198)
+})
+
+test.runIf(IS_FULL)(
+  'an operator finds a server, and drains it against a guard, with the keyboard alone',
+  async () => {
+    await using agent = await ScriptedSite.start(SITES.well)
+    await using page = await openPage(browser, agent.link())
+    await page.keyboard.type('/b-3\n')
+    await button(page, 'Restart').waitFor()
+    expect(await focusOn(page)).toBe('Server web-3')
+    await page.locator('.lines', { hasText: /5432\s+started again at/ }).waitFor()
+    while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
+    for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
+    await page
+      .getByText('The restart is ordered. The last server of a pool may wait for another one.')
+      .waitFor()
+    await page.keyboard.press('Enter')
+    await page.getByText('pool web would have too few servers.').waitFor()
+    expect(await flawsOf(page)).toEqual([])
+    await page.keyboard.type('\na/b\n') // the first Enter has no reason
+    await eventually(
+      () => focusOn(page),
+      name => name === 'Drain',
+      20,
+    )
+    expect(agent.actions).toEqual([
+      'POST /v1/restart?service=app&node=web-3',
+      'POST /v1/drain?server=web-3&pool=web',
+      'POST /v1/drain?server=web-3&pool=web&force=1&reason=a%2Fb',
+    ])
+
+    await page.keyboard.press('Escape')
+    expect(await focusOn(page)).toMatch(/^Find a server/)
+    await page.keyboard.press('Escape')
+    await page.locator('[data-id="api/api-1:3000"]').press('Enter')
+    await page.getByRole('region', { name: 'Server api-1' }).press('Escape')
+    expect(await focusOn(page)).toMatch(/^api-1/)
+  },
+)
+
+test.runIf(IS_FULL)('the past is a quote without buttons, and a link can name it', async () => {
+  await using agent = await ScriptedSite.start(SITES.crashing)
+  await using page = await openPage(browser, `${agent.link()}&at=${NOW_MS - 100_000}`, {
+    timezoneId: 'UTC',
+  })
+  await page.getByText('At 14:02:12 this page said').waitFor()
+  expect(await headlineOn(page)).toBe(CRASHING)
+  expect(await page.locator('.action').count()).toBe(0)
+
+  await page.getByRole('slider').press('PageDown')
+  await untilHeadline(page, 'All is well.')
+  expect(page.url()).toMatch(/\/#at=\d+$/)
+  expect(await page.title()).toBe(`${CRASHING} · shop`)
+  await page.getByRole('slider').press('Home')
+  await untilHeadline(page, 'Nothing is known of 13:0')
+  expect(await flawsOf(page)).toEqual([])
+  await page.getByText('Back to live').click()
+  await untilHeadline(page, CRASHING)
+  expect(page.url()).toMatch(/\/$/)
+})
+
+test.runIf(IS_FULL)('no calm headline stays while the agent is frozen or restarts', async () => {
+  await using agent = await ScriptedSite.start(SITES.well)
+  await using page = await openPage(browser, agent.link())
+  const iconOf = () => page.locator('link').getAttribute('href')
+  const calmIcon = await iconOf()
+  agent.isFrozen = true
+  await untilHeadline(page, 'No contact with lb-1. What this page shows is old.')
+  expect(await page.title()).toMatch(/^No contact/)
+  expect(await iconOf()).not.toBe(calmIcon)
+  expect(await flawsOf(page)).toEqual([])
+
+  agent.isFrozen = false
+  agent.send({ event: 'bye', data: { why: 'handover' } })
+  agent.isFrozen = true
+  agent.cut()
+  await untilHeadline(page, 'The agent of lb-1 restarts.')
+  await eventually(
+    () => agent.streams.size,
+    size => size === 1,
+    20,
+  )
+  agent.isFrozen = false
+  agent.show(SITES.hurt)
+  await untilHeadline(page, 'Users are waiting. web has no server left.')
+})
+
+test.runIf(IS_FULL)(
+  'a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing',
+  async () => {
+    await using agent = await ScriptedSite.start(SITES.crashing)
+    await using page = await openPage(browser, agent.link('used'))
+    expect(await page.locator('main').innerText()).toMatch(/works only once.*muster dashboard/s)
+    expect(await flawsOf(page)).toEqual([])
+
+    await page.goto(agent.link('viewer'))
+    await page.getByText('muster restart app --on web-2').waitFor()
+    expect(await page.locator('.action button').count()).toBe(0)
+    expect(await page.evaluate('[location.hash, sessionStorage.length, localStorage.length]')).toEqual([
+      '',
+      0,
+      1,
+    ])
+
+    const setHidden = (value: boolean) =>
+      page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true })
+      document.dispatchEvent(new Event('visibilitychange'))`)
+    agent.isFrozen = true
+    agent.show(SITES.hurt)
+    await setHidden(true)
+    await eventually(
+      () => agent.streams.size,
+      size => size === 0,
+      20,
+    )
+    await eventually(
+      () => page.title(),
+      title => title.startsWith('Users are waiting.'),
+      20,
+    )
+
+    agent.keys.clear()
+    await setHidden(false)
+    await untilHeadline(page, 'This page needs a key.')
+    expect(await page.locator('body').innerText()).not.toContain('web')
+  },
+)

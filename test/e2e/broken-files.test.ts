@@ -1,0 +1,107 @@
+/** The agent's files as a crash, a full disk or a wrong path leaves them. */
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { expect, test } from 'vitest'
+import { get } from '../../lab/harness/get.ts'
+import { eventually, Part } from '../../lab/harness/parts.ts'
+import { members, Ring } from '../../lab/harness/ring.ts'
+import { Tier } from '../../lab/harness/tier.ts'
+
+const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+
+test.for([
+  ['torn in the middle of a line', (peer: string) => `alive: peer ${peer}\nclock: 7\nalive: oth`, true],
+  [
+    'full of garbage between its lines',
+    (peer: string) => `\0\0\0\nalive: peer ${peer}\nclock: x\n\xff\xfe\n`,
+    true,
+  ],
+  ['empty', () => '', false],
+  ['foreign', () => '{"this is": "no snapshot"}\n', false],
+] as const)(
+  'an agent starts with a snapshot that is %s, and finds whom it names',
+  async ([, contentFor, isNamed], { task }) => {
+    await using ring = new Ring(['-profile=local', '-log-level=debug'])
+    const peer = await ring.start('muster', 'peer', 1)
+    const path = join(ring.directory, 'serf.snapshot')
+    const content = contentFor(peer.address)
+    writeFileSync(path, content, 'latin1')
+    const agent = await ring.start('muster', 'keeper', 2, [`-snapshot=${path}`])
+    const names = await eventually(
+      async () => (await members(agent)).map(({ name }) => name).sort(),
+      found => found.length === (isNamed ? 2 : 1),
+    )
+    expect(names).toEqual(isNamed ? ['keeper', 'peer'] : ['keeper'])
+    const isForeign = task.name.includes('foreign')
+    expect(existsSync(`${path}.set-aside`)).toBe(isForeign)
+    if (!isForeign) return
+    expect(readFileSync(`${path}.set-aside`, 'utf8')).toBe(content)
+    expect(agent.part.output).toContain('moved it aside')
+  },
+)
+
+test.for([
+  ['torn', '["EBESExQVFhcYGRobHB'],
+  ['empty', ''],
+  ['foreign', '{"keys": 1}'],
+  ['of keys that are none', '["c2hvcnQ="]'],
+] as const)(
+  'a key ring that is %s on the very first start is said and left as it is; without its keys nothing is gossiped',
+  async ([, content]) => {
+    await using ring = new Ring()
+    const path = join(ring.directory, 'keyring.json')
+    writeFileSync(path, content)
+    const flags = [
+      `-bind=${ring.addressOf(3)}`,
+      `-rpc-addr=${ring.ip(3)}:7373`,
+      `-keyring-file=${path}`,
+    ]
+    const own = {
+      MUSTER_STATE_DIR: join(ring.directory, 's'),
+      MUSTER_RUN_DIR: join(ring.directory, 'r'),
+    }
+    const agent = new Part([process.execPath, MUSTER, 'agent', '-node=k', ...flags], own)
+    expect(await agent.exited).toBe(2)
+    expect(agent.output).toContain(`cluster.keyring: ${path}: `)
+    expect(readFileSync(path, 'utf8')).toBe(content)
+  },
+)
+
+test('an agent sets a damaged keyring file aside and uses the last good one', async () => {
+  await using ring = new Ring()
+  const path = join(ring.directory, 'keyring.json')
+  const key = Buffer.alloc(16, 9).toString('base64')
+  writeFileSync(path, JSON.stringify([key]))
+  const peer = await ring.start('muster', 'peer', 4, [`-encrypt=${key}`])
+  const flags = [`-keyring-file=${path}`, `-join=${peer.address}`]
+  const first = await ring.start('muster', 'k', 5, flags)
+  expect(await first.part.end('SIGTERM')).toBe(0)
+  writeFileSync(path, `["${key.slice(0, 9)}`)
+  const second = await ring.start('muster', 'k', 5, flags)
+  const alive = () => members(second)
+  await eventually(alive, rows => rows.filter(({ status }) => status === 'alive').length === 2)
+  expect(second.part.output).toContain('the keyring file was damaged')
+  expect(JSON.parse(readFileSync(path, 'utf8'))).toEqual([key])
+  expect(readFileSync(`${path}.set-aside`, 'utf8')).toBe(`["${key.slice(0, 9)}`)
+})
+
+test('an agent that finds a broken muster.yaml runs its services with the last good one, and stops them when it is stopped', async () => {
+  await using tier = await Tier.open()
+  const agent = tier.backend('web-2', 2)
+  const untilServing = () =>
+    eventually(
+      () => agent.status(),
+      ({ services }) => services[0]?.state === 'ready',
+    )
+  const { services } = await untilServing()
+  await tier.signal(agent.name, 'KILL')
+  await agent.part.exited
+  writeFileSync(join(agent.directory, 'muster.yaml'), 'services: { web: { comand: node } }\n')
+  const next = tier.startAgain(agent.name, 2, { MUSTER_STATE_DIR: join(agent.directory, 's') })
+  const { services: adopted, warnings } = await untilServing()
+  expect(adopted[0]?.pid).toBe(services[0]?.pid)
+  expect(warnings).toContainEqual(expect.stringContaining('did you mean "command"'))
+  await tier.signal(agent.name, 'TERM')
+  expect(await next.part.exited).toBe(0)
+  await expect(get(`http://${tier.ip(2)}:${tier.ports.web}/`)).rejects.toThrow('ECONNREFUSED')
+})

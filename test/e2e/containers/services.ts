@@ -1,0 +1,228 @@
+/** Containers as services of the agent, on a real Docker engine. */
+import { execFileSync } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { expect, test } from 'vitest'
+import { docker } from './engine.ts'
+import { IMAGE } from '../../../lab/harness/docker-engine.ts'
+import type { Load } from '../../../lab/load/index.ts'
+import { Loopback } from '../../../lab/harness/namespaces.ts'
+import { eventually } from '../../../lab/harness/parts.ts'
+import {
+  loadOn,
+  PATIENT_CHECK,
+  Tier,
+  type TierAgent,
+  untilReady,
+  verdictOn,
+  WEBAPP,
+} from '../../../lab/harness/tier.ts'
+import { apiRequest } from '../../../src/api/index.ts'
+
+/** `npm run test:deploys` does 20. */
+const REPLACEMENTS = process.env['DEPLOYS'] === undefined ? 1 : 20
+/** On a busy machine, the engine can need more than the default 10 s to replace a container. */
+const HOLD = process.env['DEPLOYS'] === undefined ? { time: '29s' } : {}
+
+/** An agent whose service is the sample application in a container, with the Node of this machine. */
+function hostOf(tier: Tier, more: object): TierAgent {
+  const { web } = tier.services('web-2', 2) as { web: { env: Record<string, string> } }
+  const { PORT: _, ...env } = web.env
+  const folders = ['/usr', '/lib', '/lib64', resolve(dirname(WEBAPP), '..')].map(
+    path => `${path}:${path}:ro`,
+  )
+  const volumes = [...folders, `${tier.directory}:${tier.directory}`] // for the ledger of POSTs
+  const service = { ...web, image: IMAGE, env: { ...env, HOST: '0.0.0.0' }, volumes, ...more }
+  return tier.muster('web-2', 2, {
+    cluster: { join: [tier.gossip(1)] },
+    docker: { socket: docker.socket },
+    services: { web: service },
+  })
+}
+
+const NET = '10.99.7'
+const containers = () => docker.docker('ps -q').split('\n').filter(Boolean)
+
+/** Published ports of loopback addresses end with the engine, so the hosts have other ones. */
+async function hosts(): Promise<Loopback> {
+  for (const host of [1, 2]) execFileSync('ip', ['addr', 'add', `${NET}.${host}/32`, 'dev', 'lo'])
+  return await Loopback.open(NET)
+}
+
+async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
+  const { lost, doubled, unknown, failures } = await verdictOn(tier, load)
+  const none = { lost: 0, doubled: 0, unknown: 0, failures: [] }
+  expect({ lost, doubled, unknown, failures }).toEqual(none)
+}
+
+test('the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts', async () => {
+  await using tier = await Tier.open()
+  const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: PATIENT_CHECK, hold: HOLD } } })
+  const web = hostOf(tier, { ready: {}, healthcheck: { test: 'nc 127.0.0.1 3000 -e sleep 0' } })
+  await untilReady(balancer, ['web-2'])
+  await using load = loadOn(tier, { rates: { post: 50 }, timeoutMs: 40_000 })
+  await tier.ask(web, 'restart', 'web')
+  const before = await eventually(containers, ids => ids.length === 1)
+
+  const { services } = await apiRequest(web.socket, 'GET /v1/host')
+  expect(services).toContainEqual(expect.objectContaining({ name: 'web', version: IMAGE }))
+
+  await tier.ask(web, 'handover')
+  await web.part.exited
+  docker.kill('SIGSTOP')
+  const next = tier.startAgain('web-2', 2)
+  const status = await eventually(() => next.status(), Boolean).finally(() => docker.kill('SIGCONT'))
+  expect(status.services).toContainEqual(expect.objectContaining({ state: 'ready', restarts: 0 }))
+  await expectNothingLost(tier, load)
+  expect(containers()).toEqual(before)
+})
+
+test('containers are replaced without losing a request, also after a restart of the engine', async () => {
+  await using tier = await Tier.open(await hosts())
+  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const web = hostOf(tier, { replicas: 2 })
+  const untilServers = (count: number) =>
+    eventually(
+      () => balancer.status(),
+      status =>
+        status.balancer?.pools[0]?.servers.filter(one => one.state === 'ready').length === count,
+    )
+  await untilServers(2)
+  await using load = loadOn(tier, { rates: { post: 50 } })
+  const before = containers()
+  for (let replaced = 0; replaced < REPLACEMENTS; replaced++) await tier.ask(web, 'restart', 'web')
+  await untilServers(2)
+  const after = await eventually(containers, ids => ids.length === 2) // the old one stops last
+  expect(after.filter(id => before.includes(id))).toEqual([])
+  await expectNothingLost(tier, load)
+
+  // While Docker starts, its published ports refuse connections for a moment. See docs/containers.md.
+  docker.kill('SIGKILL')
+  await docker.start()
+  await untilServers(2)
+  await using laterLoad = loadOn(tier, { rates: { post: 50 } })
+  await tier.ask(web, 'restart', 'web-2') // now only `web` serves, until the new one is ready
+  await expectNothingLost(tier, laterLoad)
+  expect(containers()).toContain(after.find(id => containers().includes(id)))
+})
+
+test('a service without an image, memory or a free port says so, and starts when that is repaired', async () => {
+  await using tier = await Tier.open()
+  const service = { image: IMAGE, command: ['sleep', '60'] }
+  const agent = tier.muster('a', 1, {
+    docker: { socket: docker.socket },
+    services: {
+      missing: { ...service, image: 'localhost:1/nothing' },
+      hungry: { ...service, command: ['tail', '/dev/zero'], mem_limit: '16m' },
+      taken: { ...service, ports: ['127.0.0.1:3999:80'] },
+      well: service,
+    },
+  })
+  docker.docker(`run -d --init --name holder -p 127.0.0.1:3999:80 ${IMAGE} sleep 60`)
+  const reasonsOf = async () => {
+    const { services } = await agent.status()
+    return Object.fromEntries(services.map(({ name, state, reason }) => [name, reason ?? state]))
+  }
+  const reasons = await eventually(reasonsOf, ({ missing, hungry, taken }) =>
+    [missing, hungry, taken].every(one => (one?.length ?? 0) > 10),
+  )
+  expect(reasons).toEqual({
+    missing: expect.stringContaining('localhost:1/nothing'),
+    hungry: expect.stringContaining('more memory than `mem_limit` allows'),
+    taken: expect.stringMatching(/port.*3999|3999.* is already allocated/),
+    well: 'ready',
+  })
+  docker.docker('rm -f holder')
+  docker.docker(`tag ${IMAGE} localhost:1/nothing`)
+  const repaired = ['missing', 'taken']
+  await eventually(
+    () => agent.status(),
+    ({ services }) =>
+      services.every(({ name, state }) => state === 'ready' || !repaired.includes(name)),
+  )
+  // A container that somebody removes is started again.
+  const [removed = ''] = docker.docker('ps -q --filter label=muster.service=well').split('\n')
+  docker.docker(`rm -f ${removed}`)
+  await eventually(
+    () => docker.docker('ps -q --filter label=muster.service=well'),
+    id => id !== '' && id !== removed,
+  )
+  await tier.signal('a', 'TERM')
+  await agent.part.exited
+  expect(containers()).toEqual([])
+})
+
+test('muster plan says whether the old container stops before the new one starts', async () => {
+  await using tier = await Tier.open()
+  const service = { image: IMAGE, command: ['sleep', '60'], pool: 'web', port: 80 }
+  const services = {
+    free: service,
+    data: { ...service, volumes: ['data:/data'] },
+    fixed: { ...service, ports: ['3998:80'] },
+    second: { ...service, ports: ['3997:81'] },
+    worker: { image: IMAGE, command: service.command },
+  }
+  const agent = tier.muster('a', 1, { docker: { socket: docker.socket }, services })
+  await eventually(() => agent.status(), Boolean)
+  const file = join(agent.directory, 'muster.yaml')
+  writeFileSync(file, readFileSync(file, 'utf8').replaceAll(IMAGE, 'next'))
+  const plan = await tier.ask(agent, 'plan')
+  expect(plan).toMatch(/free: replaced.*the new instance starts first/)
+  expect(plan).toMatch(/data: replaced.*stops first: two cannot share a volume/)
+  expect(plan).toMatch(/worker: replaced.*the new instance starts first/)
+  expect(plan).toMatch(/second: replaced.*stops first: its port is fixed/)
+  expect(plan).toMatch(/fixed: replaced.*stops first: its port is fixed/)
+  await tier.signal('a', 'TERM')
+  await agent.part.exited
+})
+
+test('with pull_policy always, a registry that is down stops a new version, but not the start of the host', async () => {
+  await using tier = await Tier.open()
+  const image = 'localhost:1/worker'
+  docker.docker(`tag ${IMAGE} ${image}`)
+  const worker = { image, command: ['sleep', '60'], pull_policy: 'always' }
+  const agent = tier.muster('a', 1, { docker: { socket: docker.socket }, services: { worker } })
+  await eventually(
+    () => agent.status(),
+    ({ services }) => services[0]?.state === 'ready',
+  )
+  const [old] = containers()
+  await expect(tier.ask(agent, 'restart', 'worker')).rejects.toThrow(`cannot pull the image ${image}`)
+  expect(containers()).toEqual([old])
+
+  const file = join(agent.directory, 'muster.yaml')
+  writeFileSync(file, readFileSync(file, 'utf8').replace('always', 'missing'))
+  await tier.ask(agent, 'apply')
+  await eventually(containers, ids => ids.length === 1 && ids[0] !== old)
+  await tier.signal('a', 'TERM')
+  await agent.part.exited
+})
+
+test('the release of a container service runs in a container of its own, beside the instance and without its port', async () => {
+  await using tier = await Tier.open()
+  const web = {
+    ...{ image: IMAGE, command: 'sleep 600', ports: [`${tier.ip(2)}:3000:3000`], env: { STATUS: '0' } },
+    release: ['sh', '-c', 'echo migrating; exit $STATUS'],
+  }
+  const agent = tier.muster('web-2', 2, { docker: { socket: docker.socket }, services: { web } })
+  const before = await eventually(
+    () => agent.status(),
+    ({ services }) => services[0]?.state === 'ready',
+  )
+  const file = join(agent.directory, 'muster.yaml')
+  writeFileSync(file, readFileSync(file, 'utf8').replace('"STATUS": "0"', '"STATUS": "3"'))
+
+  await expect(tier.ask(agent, 'apply', '--release')).rejects.toThrow(
+    /migrating\n.*failed: exit status 3/,
+  )
+  expect((await agent.status()).services[0]?.pid).toBe(before.services[0]?.pid)
+  expect(await tier.ask(agent, 'restart', 'web', '--release', '--no-wait')).toMatch(
+    /migrating\n.*is done/,
+  )
+  await tier.signal('web-2', 'TERM')
+  await agent.part.exited
+  await eventually(
+    () => docker.docker('ps -aq --filter name=web.release').trim(),
+    ids => ids === '',
+  )
+})

@@ -1,0 +1,43 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { get } from '../../lab/harness/get.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import { Tier } from '../../lab/harness/tier.ts'
+
+/** Logs 20 kB for each request, and answers 500 if that fails. */
+const APP = `require('http').createServer((q, a) => {
+  try { require('fs').writeFileSync(1, ('x'.repeat(999) + '\\n').repeat(20)) } catch { a.statusCode = 500 }
+  a.end()
+}).listen(3000, process.argv[2])`
+
+test('a service can write its log on a full disk, and doctor and status name the disk', async () => {
+  await using tier = await Tier.open()
+  const [state, app] = [join(tier.directory, 'web-1/s'), join(tier.directory, 'app.cjs')]
+  await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)
+  writeFileSync(app, APP)
+  const web = { command: [process.execPath, app, tier.ip(1)], port: 3000 }
+  const agent = tier.muster('web-1', 1, { services: { web } })
+  const untilReserved = () =>
+    eventually(
+      () => tier.exec('stat', '-c', '%b', `${state}/services/web.log`),
+      blocks => Number(blocks) * 512 >= 2 ** 20,
+    )
+  await eventually(
+    () => agent.status(),
+    ({ services }) => services[0]?.state === 'ready',
+  )
+  await untilReserved()
+  await tier.exec('sh', '-c', `cat /dev/zero >${state}/filler || :`)
+  await expect(tier.ask(agent, 'doctor')).rejects.toThrow(`the disk of ${state} is full`)
+  expect(await tier.ask(agent, 'status')).toContain(`the disk of ${state} is full`)
+
+  for (let count = 0; count < 20; count++)
+    expect((await get(`http://${tier.ip(1)}:3000/`)).status).toBe(200)
+  // Far more than the reserve fits, because the oldest lines give their space.
+  for (let count = 0; count < 140; count++)
+    await eventually(
+      () => get(`http://${tier.ip(1)}:3000/`),
+      ({ status }) => status === 200,
+    )
+})

@@ -1,0 +1,85 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { eventually } from '../../lab/harness/parts.ts'
+import {
+  ask,
+  linesOf,
+  PATIENT_CHECK,
+  siteTemplate,
+  Tier,
+  type TierAgent,
+  untilReady,
+} from '../../lab/harness/tier.ts'
+import { apiRequest } from '../../src/api/index.ts'
+
+const harmOn = async ({ socket }: TierAgent) => (await apiRequest(socket, 'GET /v1/harm')).verdict
+
+test('every host says the same about the users, and on_harm tells the start and the end of a trouble', async () => {
+  await using tier = await Tier.open()
+  const told = join(tier.directory, 'told')
+  const on_harm = `echo "$HARM_BEFORE > $HARM: $HARM_HEADLINE" >> ${told}`
+  const lb = tier.balancer({}, { on_harm }, PATIENT_CHECK)
+  const web = tier.backend('web-1', 2)
+  await untilReady(lb, ['web-1'])
+  // Only the second balancer has the pool `api`, which has no server.
+  const frontends = { http: { bind: `${tier.ip(3)}:8080`, pool: 'api' } }
+  const balancer = {
+    stats: false,
+    frontends,
+    pools: { web: { check: PATIENT_CHECK }, api: { hold: { time: '0s' } } },
+  }
+  const other = tier.muster('lb-2', 3, { cluster: { join: [tier.gossip(1)] }, balancer })
+  await eventually(
+    () => harmOn(lb),
+    verdict => verdict?.trouble === 'Pool api has no server.',
+  )
+  expect(await ask(`http://${tier.ip(3)}:8080/`)).toBe('status 503')
+
+  const headline = 'Users get no answer. 1 request failed. Pool api has no server.'
+  await eventually(
+    () => linesOf(told),
+    lines => lines.some(line => line.endsWith(`> users: ${headline}`)),
+  )
+  for (const agent of [lb, other, web])
+    expect((await tier.ask(agent, 'status')).split('\n', 2)).toEqual([
+      `${headline} (harm: users)`,
+      expect.stringMatching(/^It began \d+ [sm] ago\. .*Pool api has no server in traffic/),
+    ])
+  await expect(tier.ask(lb, 'doctor')).rejects.toThrow('lb-2 reports: Pool api has no server')
+  expect(await tier.ask(lb, 'history', '--kind', 'harm')).toContain(
+    'harm users: Pool api has no server.',
+  )
+
+  await tier.signal('lb-2', 'TERM')
+  await eventually(
+    () => linesOf(told),
+    lines => lines.at(-1) === 'users > none: All is well.',
+  )
+
+  await tier.ask(lb, 'drain', 'web-1', '--force', '--reason', 'test')
+  expect(await tier.ask(web, 'status')).toMatch(
+    /^This host is drained\. To undo: muster drain --undo web-1\nSERVER .*\nweb-1 +all .* test$/m,
+  )
+})
+
+test("with an own template, a backend's requests count for its pool, and those of a statistics page do not count", async () => {
+  await using tier = await Tier.open()
+  const template = join(tier.directory, 'template')
+  const page = `listen page\n  bind ${tier.ip(1)}:9000\n  mode http\n  stats uri /stats\n`
+  writeFileSync(template, `${siteTemplate(tier).replaceAll('backend web', 'backend nodes')}\n${page}`)
+  const lb = tier.muster('lb', 1, { balancer: { template } })
+  await eventually(
+    () => harmOn(lb),
+    verdict => verdict !== undefined,
+  )
+
+  expect(await ask(`http://${tier.ip(1)}:9000/favicon.ico`)).toBe('status 503')
+  expect(await ask(`http://${tier.ip(1)}:8080/`)).toBe('status 503')
+
+  const { totals } = await eventually(
+    () => apiRequest(lb.socket, 'GET /v1/traffic'),
+    traffic => traffic.totals['web']?.failed === 1,
+  )
+  expect(totals).toEqual({ web: { requests: 1, failed: 1 } })
+})

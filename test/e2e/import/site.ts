@@ -1,0 +1,95 @@
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { basename, join } from 'node:path'
+import { Namespace } from '../../../lab/harness/namespaces.ts'
+import { Part } from '../../../lab/harness/parts.ts'
+
+/** The haproxy.cfg files in this directory. On a `Site`, they are in `/etc/haproxy`. */
+export const CONFIGS = readdirSync(import.meta.dirname)
+  .filter(name => name.endsWith('.cfg'))
+  .map(name => ({
+    path: `/etc/haproxy/${name}`,
+    text: readFileSync(join(import.meta.dirname, name), 'utf8'),
+  }))
+
+/** The data in the comments at the top of a configuration. */
+export interface Expectations {
+  /** Variables in HAProxy's environment. */
+  readonly env: Readonly<Record<string, string>>
+  /** For `ask.mjs`. */
+  readonly requests: readonly string[]
+  /** A pool, and a request that a new member of this pool gets. */
+  readonly member: readonly [pool: string, request: string] | undefined
+  /** The beginning of the sentence that refuses the file. */
+  readonly refusal: string | undefined
+}
+
+export function expectationsOf(text: string): Expectations {
+  const all = (kind: string) =>
+    [...text.matchAll(new RegExp(`^# ${kind} (.*?)\\r?$`, 'gm'))].map(([, rest = '']) => rest)
+  return {
+    env: Object.fromEntries(all('env').map(line => line.split('='))),
+    requests: all('ask'),
+    member: all('member').map(line => line.split(' ') as [string, string])[0],
+    refusal: all('refused')[0],
+  }
+}
+
+/**
+ * Makes the network: the balancer is 10.0.0.1, and all addresses 10.0.1.… belong to a second host.
+ * Puts the files that the configurations name in their places.
+ */
+const SETUP = `: >"$0/net" && unshare --net="$0/net" ip link set lo up
+ip link set lo up
+ip link add balancer type veth peer name servers netns "$0/net"
+ip addr add 10.0.0.1/16 dev balancer && ip link set balancer up
+nsenter --net="$0/net" sh -ec 'ip addr add 10.0.1.1/16 dev servers && ip link set servers up
+  ip route add local 10.0.1.0/24 dev lo'
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=shop.example \\
+  -days 2 -keyout "$0/key" -out "$0/crt"
+mkdir "$0/certs" && cat "$0/key" "$0/crt" >"$0/certs/site.pem"
+mount -t tmpfs tmpfs /run && mkdir -m 777 /run/haproxy
+mkdir -p /etc/haproxy && mount --bind "$0" /etc/haproxy && mount --bind "$0/hosts" /etc/hosts`
+
+/** A balancer, and a host with web servers. Needs root, or to be run by `npm test`. */
+export class Site implements AsyncDisposable {
+  readonly directory = mkdtempSync(join(tmpdir(), 'import-'))
+  readonly #namespace: Namespace
+  readonly #parts: Part[] = []
+
+  private constructor(namespace: Namespace) {
+    this.#namespace = namespace
+  }
+
+  static async open(): Promise<Site> {
+    const site = new Site(await Namespace.open({ ownNetwork: true }))
+    cpSync(join(import.meta.dirname, 'etc'), site.directory, { recursive: true })
+    for (const { path, text } of CONFIGS) writeFileSync(join(site.directory, basename(path)), text)
+    await site.#namespace.exec('sh', '-ec', SETUP, site.directory)
+    return site
+  }
+
+  /** @param host where the command runs. Default: the balancer */
+  start(
+    command: readonly string[],
+    env: Readonly<Record<string, string>> = {},
+    host: 'balancer' | 'servers' = 'balancer',
+  ): Part {
+    const enter = host === 'servers' ? ['nsenter', `--net=${join(this.directory, 'net')}`, '--'] : []
+    const started = new Part([...this.#namespace.enter, ...enter, ...command], env)
+    this.#parts.push(started)
+    return started
+  }
+
+  /** Runs a command on the balancer. @returns the exit status and the output */
+  async run(command: readonly string[], env: Readonly<Record<string, string>> = {}) {
+    const started = this.start(command, env)
+    return { status: await started.exited, output: started.output }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.#parts.map(one => one.end('SIGKILL')))
+    await this.#namespace[Symbol.asyncDispose]()
+    rmSync(this.directory, { recursive: true, force: true })
+  }
+}

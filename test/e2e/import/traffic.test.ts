@@ -1,0 +1,83 @@
+/**
+ * Stock HAProxy with the files in this directory, and Muster with what it has imported from them,
+ * answer the same requests in the same way. Then a new member gets traffic. `npm run test:import`
+ */
+import { readFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { expect, test } from 'vitest'
+import { parse } from 'yaml'
+import { eventually, part } from '../../../lab/harness/parts.ts'
+import { CONFIGS, expectationsOf, Site } from './site.ts'
+
+const MUSTER = [process.execPath, resolve(import.meta.dirname, '../../../bin/muster')]
+/** The address of the new member. Like all addresses of its host, it has web servers. */
+const NEW = '10.0.1.99'
+/** Sends each request so often that all servers of a backend answer. */
+const TIMES = '12'
+
+type Answers = readonly (readonly string[])[]
+
+async function ask(site: Site, requests: readonly string[]): Promise<Answers> {
+  const script = join(import.meta.dirname, 'ask.mjs')
+  const { output } = await site.run([process.execPath, script, TIMES, ...requests])
+  return JSON.parse(output) as Answers
+}
+
+/** Waits until a frontend listens, or until none does. */
+async function until(site: Site, isServing: boolean, request = ''): Promise<void> {
+  await eventually(
+    () => ask(site, [request]),
+    ([answers = []]) => isServing === !answers.some(answer => answer.startsWith('ECONN')),
+  )
+}
+
+async function startServers(site: Site): Promise<void> {
+  const script = join(import.meta.dirname, 'servers.mjs')
+  const certificate = join(site.directory, 'certs/site.pem')
+  const servers = site.start([process.execPath, script, certificate], {}, 'servers')
+  await eventually(
+    () => servers.output,
+    output => output.includes('all listen'),
+  )
+}
+
+/** Starts an agent with the imported files. @returns its settings */
+function startMuster(site: Site, directory: string, env: Readonly<Record<string, string>>) {
+  const file = join(directory, 'muster.yaml')
+  const places = ['-bind', '10.0.0.1', '-state-dir', join(directory, 's')]
+  site.start([...MUSTER, 'agent', '-f', file, '-node', 'lb', ...places], env)
+  return parse(readFileSync(file, 'utf8'))
+}
+
+test.concurrent.for(CONFIGS)(
+  '$path serves as before, or one sentence says why not',
+  async ({ path, text }) => {
+    const { env, requests, member, refusal } = expectationsOf(text)
+    await using site = await Site.open()
+    const directory = join(site.directory, 'muster')
+    const { status, output } = await site.run([...MUSTER, 'import', path, '-d', directory], env)
+    expect(output).toContain(refusal ?? 'Wrote ')
+    expect(status).toBe(refusal === undefined ? 0 : 1)
+    if (refusal !== undefined) return
+    await startServers(site)
+    site.start([part('haproxy'), '-W', '-db', '-f', path, '-p', '/run/stock.pid'], env)
+    await until(site, true, requests[0])
+    const before = await ask(site, requests)
+    await site.run(['sh', '-c', 'kill $(cat /run/stock.pid)'])
+    await until(site, false, requests[0])
+
+    const { balancer, cluster } = startMuster(site, directory, env)
+    await until(site, true, requests[0])
+    expect(await ask(site, requests)).toEqual(before)
+
+    const [pool = '', request = ''] = member ?? []
+    const tag = `pool.${pool}=${balancer.pools[pool].port ?? 3000}`
+    const joining = ['-encrypt', cluster.encrypt, '-retry-join', '10.0.0.1', '-retry-interval', '1s']
+    const serf = [part('serf'), 'agent', '-node', 'new', '-bind', NEW, '-tag', tag, '-profile', 'local']
+    site.start([...serf, ...joining], {}, 'servers')
+    await eventually(
+      () => ask(site, [request]),
+      ([answers = []]) => answers.some(answer => answer.includes(`\n${NEW}:`)),
+    )
+  },
+)

@@ -1,0 +1,82 @@
+/** A host gets another address, as by DHCP. */
+import { expect, test } from 'vitest'
+import { Hosts } from '../../lab/harness/hosts.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import { PATIENT_CHECK, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+
+/** The settings that `muster init` writes. */
+const cluster = { bind: undefined, interface: 'data', rejoin_after_leave: true, profile: 'local' }
+
+async function move(hosts: Hosts, host: number, from: number, to: number): Promise<void> {
+  const [old, next] = [from, to].map(number => `${hosts.ip(number)}/24 dev data`)
+  await hosts.exec(host, 'sh', '-c', `ip addr del ${old} && ip addr add ${next}`)
+}
+
+async function open(numbers: readonly number[]): Promise<Hosts> {
+  const hosts = await Hosts.open(numbers)
+  for (const host of numbers) await hosts.exec(host, 'ip', 'rule', 'flush', 'table', '77') // one cable
+  return hosts
+}
+
+function startServer(tier: Tier): TierAgent {
+  const { web } = tier.services('web-2', 2) as { web: { env: object } }
+  const services = { web: { ...web, env: { ...web.env, HOST: '0.0.0.0' } } }
+  return tier.muster('web-2', 2, { cluster: { ...cluster, join: [tier.gossip(1)] }, services })
+}
+
+function untilServing(balancer: TierAgent, ip: string) {
+  return eventually(
+    async () => (await poolOf(balancer)).filter(({ state }) => state === 'ready'),
+    ready => ready.map(({ address }) => address).join() === `${ip}:3000`,
+  )
+}
+
+test('a server whose address changes while it runs gets requests again', async () => {
+  const hosts = await open([1, 2])
+  await using tier = await Tier.open(hosts)
+  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const web = startServer(tier)
+  await untilReady(lb, ['web-2'])
+  await move(hosts, 2, 2, 12)
+  await untilServing(lb, hosts.ip(12))
+  await tier.signal('web-2', 'TERM')
+  expect(await web.part.exited).toBe(0)
+})
+
+test('a balancer that boots with another address finds its servers', { tags: 'long' }, async () => {
+  const hosts = await open([1, 2])
+  await using tier = await Tier.open(hosts)
+  const lb = tier.balancer(cluster, {}, PATIENT_CHECK, { stats: false })
+  startServer(tier)
+  await untilReady(lb, ['web-2'])
+  await tier.signal('lb', 'TERM')
+  await lb.part.exited
+  await move(hosts, 1, 1, 11)
+  const again = tier.startAgain('lb', 1)
+  await eventually(
+    () => again.status(),
+    ({ members }) => members.alive === 2,
+  )
+  await untilServing(again, hosts.ip(2))
+})
+
+test('with a fixed address, doctor and the next start name the setting and the present address', async () => {
+  const hosts = await open([1])
+  await using tier = await Tier.open(hosts)
+  const agent = tier.muster('fixed', 1, {})
+  await eventually(() => agent.status(), Boolean)
+  await move(hosts, 1, 1, 11)
+  await eventually(
+    () => tier.ask(agent, 'doctor').catch((failure: Error) => failure.message),
+    output =>
+      output.includes(
+        `cluster.bind has the address ${hosts.ip(1)}, but this host now has ${hosts.ip(11)}`,
+      ),
+  )
+  await tier.ask(agent, 'handover')
+  await agent.part.exited
+  const { part } = tier.startAgain('fixed', 1)
+  expect(await part.exited).toBe(1)
+  expect(part.output).toMatch(/cluster\.bind \(\S+muster\.yaml:\d+:\d+\) has the address/)
+  expect(part.output).toContain(`${hosts.ip(11)} (data)`)
+})

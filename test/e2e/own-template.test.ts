@@ -1,0 +1,93 @@
+/** Templates that people bring: their own haproxy.cfg, with what every distribution puts into it. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { eventually, part } from '../../lab/harness/parts.ts'
+import { ask, askMany, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+
+/** A site on port 8080 with one line of `global` and the options of its servers. */
+function templateOf(tier: Tier, global: string, options: string): string {
+  return `global
+  ${global}
+defaults
+  mode http
+  timeout connect 1s
+  timeout client 9s
+  timeout server 9s
+listen web
+  bind ${tier.ip(1)}:8080
+{{#each addresses}}
+  server {{host}} {{ip}}:{{port}} ${options}
+{{/each}}
+`
+}
+
+function balancerWith(tier: Tier, template: string): TierAgent {
+  const path = join(tier.directory, 'site.hbs')
+  writeFileSync(path, template)
+  return tier.balancer({ profile: 'local' }, { balancer: { template: path, pools: { web: {} } } })
+}
+
+async function endGracefully(tier: Tier, agent: TierAgent): Promise<void> {
+  await tier.signal(agent.name, 'TERM')
+  expect(await agent.part.exited).toBe(0)
+}
+
+test('HAProxy stays in the foreground and ends with its agent, although the template says daemon', async () => {
+  await using tier = await Tier.open()
+  const template = templateOf(tier, 'daemon', 'check')
+  let lb = balancerWith(tier, template)
+  tier.web('web-2', 2)
+  await tier.serf('web-2', 2, [...tier.joinQuickly(), '-tag=role=backend'])
+  await untilReady(lb, ['web-2'])
+  const found = (await lb.status()).balancer?.haproxy
+  expect(found).toMatchObject({ state: 'ready', reloads: expect.any(Number) })
+  expect(await ask(tier.site)).toBe('web-2')
+  await endGracefully(tier, lb)
+  await expect(ask(tier.site)).rejects.toThrow('ECONNREFUSED')
+
+  const directory = join(lb.directory, 's')
+  const master = `${join(lb.directory, 'r/haproxy-master.sock')},mode,600,level,admin`
+  const inBackground = [part('haproxy'), '-W', '-S', master, '-f', join(directory, 'haproxy.cfg')]
+  expect(await tier.run('haproxy', inBackground).exited).toBe(0) // as agents before this one started it
+  lb = balancerWith(tier, template)
+  await eventually(
+    async () => (await lb.status()).balancer?.haproxy.state,
+    state => state === 'ready',
+  )
+  await untilReady(lb, ['web-2'])
+  await endGracefully(tier, lb)
+  await expect(ask(tier.site)).rejects.toThrow('ECONNREFUSED')
+})
+
+test('a server without a check is out soon after its host dies, and stays while only its agent is dead', async () => {
+  await using tier = await Tier.open()
+  const lb = balancerWith(tier, templateOf(tier, 'maxconn 1000', 'maxconn 100'))
+  const names = ['web-2', 'web-3', 'web-4']
+  const webs = names.map((name, at) => tier.web(name, at + 2))
+  const serfs = await Promise.all(
+    names.map((name, at) => tier.serf(name, at + 2, [...tier.joinQuickly(), '-tag=role=backend'])),
+  )
+  await untilReady(lb, names)
+  await tier.signal('web-2-web', 'KILL')
+  await webs[0]?.exited
+  for (const name of ['web-2', 'web-3']) await tier.signal(name, 'KILL')
+  await Promise.all(serfs.slice(0, 2).map(({ part: agent }) => agent.exited))
+  await eventually(
+    () => askMany(tier.site),
+    answers => answers.join() === 'web-3,web-4',
+  )
+  const reasons = new Map((await poolOf(lb)).map(({ name, reason }) => [name, reason]))
+  expect(reasons.get('web-2')).toContain('it does not answer this balancer')
+  await eventually(
+    async () => (await poolOf(lb)).find(({ name }) => name === 'web-3')?.reason,
+    reason => reason?.includes('it answers this balancer') === true,
+  )
+  await tier.signal('web-3-web', 'KILL')
+  await tier.signal('web-4-web', 'KILL')
+  await tier.signal('web-4', 'KILL')
+  await eventually(
+    () => poolOf(lb),
+    servers => servers.every(({ state }) => state === 'maint'),
+  )
+})

@@ -1,0 +1,34 @@
+import { existsSync, readFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { expect, test } from 'vitest'
+import { apiRequest } from '../../src/api/index.ts'
+import { eventually, part } from '../../lab/harness/parts.ts'
+import { Tier } from '../../lab/harness/tier.ts'
+
+const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+
+test('the agent tells systemd and s6 when it is up, and its service can speak to neither', async () => {
+  await using tier = await Tier.open()
+  const path = (name: string) => join(tier.directory, name)
+  const systemd = tier.run('systemd', [part('socat'), '-u', `UNIX-RECV:${path('notify')}`, 'STDOUT'])
+  await eventually(() => existsSync(path('notify')), Boolean)
+  const flags = ['--bind', tier.gossip(1), '--rpc-addr', 'false', '--notification-fd', '9']
+  const directories = ['--state-dir', path('s'), '--run-dir', path('r')]
+  const service = ['sh', '-c', 'env; ls -l /proc/$$/fd; echo end; exec sleep 600']
+  const command = [process.execPath, MUSTER, 'agent', ...flags, ...directories, '--', ...service]
+  const withDescriptor = ['sh', '-c', 'exec "$@" 9>"$0"', path('descriptor'), ...command]
+  const agent = tier.run('agent', withDescriptor, { NOTIFY_SOCKET: path('notify') })
+
+  await eventually(
+    () => systemd.output,
+    output => output === 'READY=1',
+  )
+  expect(readFileSync(path('descriptor'), 'utf8')).toBe('\n')
+  await apiRequest(path('r/agent.sock'), 'GET /v1/status')
+  const output = await eventually(
+    () => agent.output,
+    text => /^end$/m.test(text),
+  )
+  expect(output).toContain('PORT=3000')
+  expect(output).not.toMatch(/NOTIFY_SOCKET|descriptor/)
+})

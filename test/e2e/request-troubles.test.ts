@@ -1,0 +1,94 @@
+/** Requests that hang, time out or crash servers, and greedy visitors: `muster doctor` names each, with its setting. */
+import { writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { curl, STATUS } from '../support/drivers/site.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { apiRequest } from '../../src/api/index.ts'
+
+const APPLICATION = `
+import { appendFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+createServer(({ url }, response) => {
+  if (url === '/export') {
+    appendFileSync(process.env.SERVER_LEDGER, 'crash\\n')
+    throw new Error('cannot export')
+  }
+  if (url === '/login') response.setHeader('set-cookie', 'x'.repeat(20_000))
+  if (url === '/stream') response.write('x')
+  else if (url !== '/hang') response.end()
+}).listen(process.env.PORT, process.env.HOST)`
+
+async function siteOf(tier: Tier, serverCount: number, settings: object = {}): Promise<TierAgent> {
+  tier.webapp = join(tier.directory, 'app.mjs')
+  writeFileSync(tier.webapp, APPLICATION)
+  const lb = tier.balancer({}, {}, PATIENT_CHECK, settings)
+  const names = Array.from({ length: serverCount }, (_, index) => `web-${index + 1}`)
+  for (const [index, name] of names.entries()) tier.backend(name, index + 2)
+  await untilReady(lb, names)
+  return lb
+}
+
+/** Repeats `act` until `muster doctor` has a sentence that fits. */
+function untilDoctorSays(
+  lb: TierAgent,
+  sentence: RegExp,
+  act = async (): Promise<unknown> => undefined,
+) {
+  const sentences = async () => {
+    await act()
+    const { verdict, also } = await apiRequest(lb.socket, 'GET /v1/why')
+    return [verdict, ...also].map(finding => finding.sentence)
+  }
+  return eventually(sentences, all => all.some(text => sentence.test(text)))
+}
+
+test.concurrent('requests that hang are harm for users, although the health check passes', async () => {
+  await using tier = await Tier.open()
+  const lb = await siteOf(tier, 1)
+  const giveUp = () => Promise.all([1, 2, 3, 4].map(() => curl('--max-time', '2', `${tier.site}hang`)))
+  await untilDoctorSays(lb, /requests for pool web failed.*Clients gave up on GET \/hang after/, giveUp)
+  const { verdict } = await apiRequest(lb.socket, 'GET /v1/harm')
+  expect(verdict).toMatchObject({
+    harm: 'users',
+    detail: expect.stringContaining('GET /hang') as string,
+  })
+})
+
+test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', async () => {
+  await using tier = await Tier.open()
+  const pools = { web: { check: PATIENT_CHECK, timeouts: { server: '2s' } } }
+  const extra = { defaults: 'timeout http-request 10m' }
+  const lb = await siteOf(tier, 1, { pools, max_connections: 100, extra })
+  await Promise.all([
+    curl('--data', 'x', `${tier.site}hang`),
+    curl(`${tier.site}stream`),
+    curl(`${tier.site}login`),
+  ])
+  await untilDoctorSays(lb, /^GET \/login got a 502.*tune\.bufsize/)
+  await untilDoctorSays(
+    lb,
+    /^POST \/hang got no answer in 2 s.*balancer\.pools\.web\.timeouts\.server$/,
+  )
+  await untilDoctorSays(lb, /^GET \/stream was cut after .*balancer\.pools\.web\.timeouts\.server$/)
+
+  const proxied = () =>
+    curl('--interface', '127.0.9.1', '-H', 'X-Forwarded-For: 203.0.113.1', tier.site)
+  await untilDoctorSays(lb, /X-Forwarded-For, from 127\.0\.9\.1\..*balancer\.trusted_proxies$/, proxied)
+
+  const target = { host: tier.ip(1), port: tier.ports.site, localAddress: '127.0.8.1' }
+  const sockets = Array.from({ length: 100 }, () => connect(target).on('error', () => undefined))
+  await untilDoctorSays(lb, /of its 100 connections, and 127\.0\.8\.1 has (79|8\d) of them/)
+  for (const socket of sockets) socket.destroy()
+})
+
+test.concurrent('a GET crashes two of three servers, the same GET again crashes one, and doctor names it', async () => {
+  await using tier = await Tier.open()
+  const lb = await siteOf(tier, 3)
+  const crash = async () => [await curl(...STATUS, `${tier.site}export`), tier.executed().length]
+  expect(await crash()).toEqual(['502 ', 2])
+  await untilDoctorSays(lb, /^GET \/export may crash the servers of pool web/)
+  expect(await crash()).toEqual(['502 ', 3])
+})

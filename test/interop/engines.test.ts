@@ -1,0 +1,55 @@
+import { describe, test } from 'vitest'
+import { Scope, seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
+import { startRemoteSerf, startSerf } from '../../src/serf/index.ts'
+import { type EnginePair, engineConformance } from '../support/index.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import { members, Ring } from '../../lab/harness/ring.ts'
+
+const deps = { clock: systemClock, random: seededRandom(3), log: silentLog }
+const tags = { role: 'web' }
+
+async function embedded(scope: Scope): Promise<EnginePair> {
+  const start = async (name: string) => {
+    const bind = { ip: '127.0.0.1', port: 0 }
+    return scope.use(await startSerf({ name, bind, profile: 'local', tags }, deps))
+  }
+  const [one, other] = [await start('one'), await start('other')]
+  await one.join([`127.0.0.1:${other.boundPort}`])
+  return { one, other, clock: systemClock, crashOther: () => other.stop() }
+}
+
+async function remote(scope: Scope): Promise<EnginePair> {
+  const ring = scope.use(new Ring(['-profile=local']))
+  const first = await ring.start('serf', 'one', 1)
+  const second = await ring.start('serf', 'other', 2, [`-join=${first.address}`])
+  for (const agent of [first, second])
+    await eventually(
+      () => members(agent),
+      rows => rows.length === 2,
+    )
+  const start = async (host: number) =>
+    scope.use(await startRemoteSerf({ rpc: { ip: ring.ip(host), port: 7373 }, tags }, deps))
+  const [one, other] = await Promise.all([start(1), start(2)])
+  return {
+    one,
+    other,
+    clock: systemClock,
+    crashOther: async () => void (await second.part.end('SIGKILL')),
+  }
+}
+
+const engines = {
+  'our own gossip': embedded,
+  'a real Serf agent over its RPC': remote,
+}
+
+for (const [name, start] of Object.entries(engines)) {
+  describe(`the engine ${name}`, () => {
+    for (const { title, run } of engineConformance) {
+      test.concurrent(title, async () => {
+        await using scope = new Scope()
+        await run(await start(scope))
+      })
+    }
+  })
+}

@@ -1,0 +1,139 @@
+/** The real `serf` command at agents of both makes: keys, coordinates and the log, over RPC. */
+import { execFile } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+import { eventually, Part, part } from '../../lab/harness/parts.ts'
+import { members, Ring, type RingAgent, serf } from '../../lab/harness/ring.ts'
+
+const OLD = 'AAECAwQFBgcICQoLDA0ODw=='
+const NEW = 'AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8='
+const run = promisify(execFile)
+
+/** Runs a command that fails. @returns what it said, on both outputs, and its exit code */
+async function refused(
+  agent: RingAgent,
+  command: string,
+  ...rest: string[]
+): Promise<{ said: string; code: unknown }> {
+  try {
+    const { stdout } = await run(part('serf'), [command, `-rpc-addr=${agent.rpc}`, ...rest], {
+      timeout: 15_000,
+    })
+    return { said: stdout, code: 0 }
+  } catch (failure) {
+    const { stdout, stderr, code } = failure as { stdout: string; stderr: string; code: unknown }
+    return { said: stdout + stderr, code }
+  }
+}
+
+async function agreed(agents: readonly RingAgent[]): Promise<void> {
+  const views = () => Promise.all(agents.map(agent => members(agent)))
+  const isWhole = (rows: { status: string }[]) =>
+    rows.length === agents.length && rows.every(row => row.status === 'alive')
+  await eventually(views, seen => seen.every(isWhole))
+}
+
+/** Repeats a command until it succeeds. Each answer to a key query is one packet, and counts only within 1.6 s. */
+function patiently(agent: RingAgent, ...argv: string[]): Promise<string> {
+  return eventually(
+    () => serf(agent, ...argv),
+    () => true,
+  )
+}
+
+async function keysAt(agent: RingAgent): Promise<string[]> {
+  const lines = (await patiently(agent, 'keys', '-list')).split('\n')
+  return lines.filter(line => line.endsWith(']')).map(line => line.trim().replace(/ +/, ' '))
+}
+
+test.concurrent('serf keys rotates the keys at a Serf or a Muster agent, and all agents keep them in their files', async () => {
+  await using ring = new Ring()
+  const fileOf = (name: string) => join(ring.directory, `${name}.json`)
+  for (const name of ['real', 'ours']) writeFileSync(fileOf(name), JSON.stringify([OLD]))
+  const flags = (name: string) => [`-keyring-file=${fileOf(name)}`, '-profile=local']
+  const real = await ring.start('serf', 'real', 1, flags('real'))
+  const ours = await ring.start('muster', 'ours', 2, [...flags('ours'), `-join=${real.address}`])
+  await agreed([real, ours])
+
+  expect(await keysAt(ours)).toEqual([`${OLD} [2/2]`])
+  expect(await patiently(ours, 'keys', `-install=${NEW}`)).toContain('Successfully installed')
+  expect((await keysAt(real)).sort()).toEqual([`${NEW} [2/2]`, `${OLD} [2/2]`].sort())
+  expect(await patiently(real, 'keys', `-use=${NEW}`)).toContain('Successfully changed primary')
+  const primary = await eventually(
+    () => refused(ours, 'keys', `-remove=${NEW}`),
+    ({ said }) => said.includes('2/2 nodes reported failure'),
+  )
+  expect(primary.said).toMatch(/ours.*Removing the primary key is not allowed/)
+  expect(primary.said).toMatch(/real.*Removing the primary key is not allowed/)
+  expect(primary.code).toBe(1)
+  expect(await patiently(ours, 'keys', `-remove=${OLD}`)).toContain('Successfully removed')
+  for (const agent of [real, ours]) expect(await keysAt(agent)).toEqual([`${NEW} [2/2]`])
+  for (const name of ['real', 'ours'])
+    expect(JSON.parse(readFileSync(fileOf(name), 'utf8'))).toEqual([NEW])
+  await serf(ours, 'tags', '-set', 'after=rotation')
+  await eventually(
+    () => members(real),
+    rows => rows.some(row => row.tags['after'] === 'rotation'),
+  )
+})
+
+test.concurrent('serf keys prints the same errors at a Muster agent as at a Serf agent, without encryption and with an invalid key', async () => {
+  await using ring = new Ring(['-profile=local'])
+  const real = await ring.start('serf', 'real', 1)
+  const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
+  await agreed([real, ours])
+  const sorted = ({ said, code }: { said: string; code: unknown }) => [said.split('\n').sort(), code]
+  for (const argument of [
+    '-list',
+    `-install=${NEW}`,
+    `-use=${NEW}`,
+    `-remove=${NEW}`,
+    '-install=abc',
+    '-install=a*==',
+  ]) {
+    const answers = async () =>
+      Promise.all([ours, real].map(async at => sorted(await refused(at, 'keys', argument))))
+    await eventually(answers, ([a, b]) => JSON.stringify(a) === JSON.stringify(b))
+  }
+})
+
+test.concurrent('serf rtt, reachability, info and monitor work at a Muster agent as at a Serf agent', async () => {
+  await using ring = new Ring(['-profile=local'])
+  const real = await ring.start('serf', 'real', 1)
+  const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
+  await agreed([real, ours])
+  for (const [at, other] of [
+    [ours, 'real'],
+    [real, 'ours'],
+  ] as const) {
+    const rtt = await eventually(
+      () => serf(at, 'rtt', other),
+      () => true,
+    )
+    const ms = Number(/^Estimated .+ rtt: ([\d.]+) ms$/m.exec(rtt)?.[1])
+    expect(ms, rtt).toBeGreaterThan(0)
+    expect(ms).toBeLessThan(1000)
+    expect((await refused(at, 'rtt', 'nobody')).said).toContain(
+      'Could not find a coordinate for node "nobody"',
+    )
+  }
+  await eventually(
+    () => serf(ours, 'reachability'),
+    text => text.includes('Successfully contacted all live nodes'),
+  )
+  expect(await serf(ours, 'info')).toMatch(/^\tcoordinate_resets = 0$/m)
+
+  const watching = new Part([part('serf'), 'monitor', `-rpc-addr=${ours.rpc}`, '-log-level=debug'])
+  const shows = (pattern: RegExp) =>
+    eventually(
+      () => watching.output,
+      text => pattern.test(text),
+    )
+  await shows(/\[INFO\] /)
+  await shows(/\[DEBUG\] rpc: accepted RPC client/)
+  await serf(ours, 'event', '-coalesce=false', 'deploy', 'v1')
+  await shows(/deploy/)
+  await watching.end('SIGINT')
+})

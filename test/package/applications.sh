@@ -1,0 +1,115 @@
+#!/bin/sh
+# sh test/package/applications.sh [express django rack php grpc intruder]        (npm run test:applications)
+#
+# Sets up each program of test/package/applications on bare Debian 12 machines, by `muster init` alone, and deploys a new version
+# under load. Fails if a request was lost, or ran twice. Then the application's user tries to get more rights. Needs to be root.
+set -eu
+cd "$(dirname "$0")/.."
+
+script=test:applications downloads='nodejs gunicorn python3-django puma ruby-rack nginx php-fpm python3-grpcio curl iproute2'
+. test/package/machines.sh
+
+fail() {
+  for machine in lb-1 web-1 web-2; do
+    type_on $machine 'muster status; muster logs -n 15; journalctl -q -o short-precise -n 25 -u muster'
+  done
+  say "$*" && exit 1
+}
+
+root_of() { echo "/proc/$(pgrep -fx "sleep 100000$1")/root"; } # root_of NUMBER: the files of the machine 10.0.0.NUMBER
+
+init() { # init NAME COMMAND
+  type_on "$1" "$2 --force && echo done"
+  [ "$(tail -n 1 "$SITE_FILES/output")" = done ] || fail 'muster init FAILED'
+}
+
+new_site() { # new_site PROGRAM SERVERS BALANCER_OPTIONS SERVER_OPTIONS…
+  for machine in lb-1 web-1 web-2; do
+    "$on" $machine "systemctl stop muster; rm -rf /srv/app; cp -r /mnt/applications/$1 /srv/app
+      cd /srv/app; printf 1 >version; touch executed; chown -R www-data: ."
+  done
+  init lb-1 "muster init --balancer $3"
+  join=$(grep -m 1 '^echo .* muster init --join' "$SITE_FILES/output")
+  for server in $2; do init "$server" "$join --dir /srv/app $4"; done
+}
+
+deploy() { # deploy KINDS VISITOR: the kinds of clients for `muster prove`, and the arguments of visitor.py
+  for server in web-1 web-2; do "$on" $server 'printf 2 >/srv/app/version'; done
+  first=$(root_of 2)/srv/app/executed second=$(root_of 3)/srv/app/executed
+  prove="node bin/muster prove --url http://10.0.0.1/ --kinds $1 --rate 20 --ledger $first --ledger $second --"
+  [ -n "$1" ] || prove=
+  printf '\nunder load: root@lb-1:~# muster restart web --everywhere\n'
+  $prove "$on" lb-1 "python3 /mnt/applications/visitor.py $2 muster restart web --everywhere" ||
+    fail 'the deploy failed, or requests were LOST'
+  sort "$(root_of 1)/root/sent" >"$SITE_FILES/sent"
+  grep -h ^visitor- "$first" "$second" | sort | diff "$SITE_FILES/sent" - || fail 'these requests did NOT run once'
+  echo "each request of the visitor ran once"
+}
+
+both='web-1 web-2' http=close,keep-alive,post,browser
+
+try_express() {
+  new_site express "$both" '' "--run 'node app.mjs'"
+  deploy $http,websocket 'http always'
+  new_site express web-1 '' "--run 'node app.mjs' --port auto"
+  deploy $http,websocket 'http always'
+  # The only server must stop before its next version can have its port. That needs a moment without a slow request.
+  new_site express web-1 '' "--run 'node app.mjs'"
+  deploy $http 'http once'
+}
+
+try_django() {
+  new_site django "$both" '' "--run 'gunicorn --threads 16 app' --ready-host 10.0.0.1"
+  deploy $http 'http always'
+}
+
+try_rack() {
+  new_site rack "$both" '' "--run 'puma --environment production --threads 16 --port \$PORT'"
+  deploy $http 'http always'
+}
+
+try_php() {
+  new_site php "$both" '' "--run 'VERSION=\$(cat version) exec bash start.sh' --port auto"
+  deploy $http 'http always'
+}
+
+try_grpc() { # `muster prove` does not speak gRPC, so all calls are the visitor's
+  new_site grpc "$both" '--protocol h2' "--run 'python3 app.py'"
+  deploy '' 'grpc always'
+  new_site grpc web-1 '--protocol h2' "--run 'python3 app.py' --port auto"
+  deploy '' 'grpc always'
+  new_site grpc web-1 '--protocol h2' "--run 'python3 app.py'"
+  deploy '' 'grpc once'
+}
+
+try_intruder() { # on a balancer that has TLS keys and runs the application, and on a server
+  start_authority
+  new_site express web-1 "--domain example.org --dir /srv/app --run 'node app.mjs'" "--run 'node app.mjs'"
+  keys=$("$on" lb-1 "awk '/^  (encrypt|balancer_key):/ { print \$2 }' /etc/muster/muster.yaml")
+  ring='muster members; muster keys --list; muster drain --list; pgrep -f app.mjs\$'
+  before=$("$on" lb-1 "$ring")
+  for machine in lb-1 web-1; do
+    printf '\nwww-data@%s tries:\n' $machine
+    echo "$keys" | "$on" $machine 'bash /mnt/applications/intruder.sh' || fail 'an attempt has SUCCEEDED'
+  done
+  [ "$("$on" lb-1 "$ring")" = "$before" ] || fail 'the ring has CHANGED'
+}
+
+# --- the machines ------------------------------------------------------------------------------------------------------
+
+cp -r test/package/applications "$SITE_FILES"
+cp examples/php/start.sh "$SITE_FILES/applications/php"
+npm query '#express, #express *, #ws' | sed -n 's/^    "location": "\(.*\)",$/\1/p' |
+  xargs cp -r --parents -t "$SITE_FILES/applications/express"
+
+say 'booting three machines, and installing the programs'
+boot lb-1 10.0.0.1
+boot web-1 10.0.0.2
+boot web-2 10.0.0.3
+install='apt-get install -q -y /mnt/muster.deb'
+"$on" lb-1 "$install nodejs python3-grpcio curl iproute2 >/dev/null"
+for server in $both; do "$on" "$server" "$install $downloads >/dev/null"; done
+
+[ $# != 0 ] || set -- express django rack php grpc intruder
+for name; do "try_$name"; done
+say "all is right: $*"

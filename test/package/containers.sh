@@ -1,0 +1,327 @@
+#!/bin/sh
+# sh test/package/containers.sh        (npm run test:containers)
+#
+# Builds the images of the Dockerfile from a copy of this clone, and checks their sizes.
+# Then starts a balancer and two web servers, and sends requests while containers start, stop, crash and
+# freeze. Fails if a request was lost. Does the same with examples/compose and examples/lab.
+#
+# Starts a Docker engine of its own, and makes the base images from Debian packages: no registry for
+# images is needed. At the end, also when this is killed, nothing is left of both. Needs to be root.
+set -eu
+cd "$(dirname "$0")/.."
+
+say() { printf '%s\n' "muster: $*" >&2; }
+
+package=base-files program=usr/bin/env script=test:containers inside_id=$(id -u)
+. scripts/debian-root.sh
+
+# --- the namespaces, and what is left when they end ---------------------------------------------------
+
+if [ "${1:-}" = clean-up ]; then
+  groups="*/muster-${CONTAINER_FILES##*.}*"
+  for _ in $(seq 100); do # what was killed takes a moment to end
+    find /sys/fs/cgroup -depth -path "$groups" -type d -exec rmdir {} + && break
+    sleep 0.1
+  done
+  ip link del "mb${CONTAINER_FILES##*.}" || :
+  rm -rf "$CONTAINER_FILES"
+  exit
+fi
+
+if [ -z "${CONTAINER_FILES:-}" ]; then
+  [ "$inside_id" = 0 ] || { say "only root can start an engine: sudo npm run $script" && exit 1; }
+  need_root bookworm
+  CONTAINER_FILES=$(mktemp -d -p /var/tmp)
+  export CONTAINER_FILES
+  # The lock is free when this script and all that it started have ended, also by a kill -9.
+  exec 9<"$CONTAINER_FILES"
+  flock 9
+  setsid flock "$CONTAINER_FILES" sh "$0" clean-up 9<&- >/dev/null 2>&1 </dev/null &
+  cleaner=$!
+  # The first process of these namespaces takes all others with it.
+  setpriv --pdeathsig KILL unshare -m -p -f --kill-child=KILL --mount-proc sh "$0" build &
+  child=$!
+  trap 'kill -KILL $child 2>/dev/null || :; wait $child || :; exec 9<&-; wait $cleaner' EXIT
+  trap 'exit 130' INT
+  trap 'exit 143' TERM HUP
+  wait $child
+  exit
+fi
+
+# --- the engine ---------------------------------------------------------------------------------------
+
+files=$CONTAINER_FILES
+export DOCKER_HOST="unix://$files/socket" DOCKER_CONFIG="$files/config" DOCKER_BUILDKIT=0
+
+start_engine() { # start_engine OPTIONS
+  dockerd --host "$DOCKER_HOST" --data-root "$files/data" --exec-root "$files/exec" \
+    --pidfile "$files/pid" --cgroup-parent "/muster-${files##*.}" "$@" >"$files/log" 2>&1 &
+  engine=$!
+  until docker version >/dev/null 2>&1; do
+    kill -0 $engine 2>/dev/null || { tail -n 15 "$files/log" >&2 && exit 1; }
+    sleep 0.2
+  done
+}
+
+build() { # build NAME OPTIONS DIRECTORY
+  say "building $1"
+  docker build --build-arg http_proxy --build-arg https_proxy --tag "$@" >"$files/output" 2>&1 || {
+    tail -n 30 "$files/output" >&2
+    exit 1
+  }
+}
+
+# --- the images; the engine has the network of this machine, and adds only a bridge there --------------
+
+# Makes debian:bookworm-slim. Like the official one, it has no documentation.
+make_debian() {
+  root=$files/debian
+  cp -a "$cache/bookworm" "$root"
+  rm -rf "$root"/usr/local/muster "$root"/var/cache/apt/* "$root"/var/lib/apt/lists/* "$root"/var/log/*
+  for path in doc man info locale lintian; do
+    find "$root/usr/share/$path" ! -type d ! -name copyright -delete 2>/dev/null || :
+    echo "path-exclude /usr/share/$path/*"
+  done >"$root/etc/dpkg/dpkg.cfg.d/docker"
+  echo 'path-include /usr/share/doc/*/copyright' >>"$root/etc/dpkg/dpkg.cfg.d/docker"
+  {
+    echo 'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb /var/cache/apt/*.bin"; };'
+    apt-config dump | grep -E '^Acquire::(Check|http)' || :
+  } >"$root/etc/apt/apt.conf.d/docker"
+  tar -C "$root" -c . | docker import -c 'CMD ["bash"]' - debian:bookworm-slim >/dev/null
+}
+
+# Makes node:24-bookworm-slim, with the npm of this machine and its settings for the registry.
+make_node() {
+  local=$files/node/usr/local
+  mkdir -p "$local/bin" "$local/lib/node_modules" "$local/etc"
+  node=$(node scripts/packaged-node.mjs)
+  cp "$node/bin/node" "$local/bin"
+  cp "$node/LICENSE" "$local"
+  cp -rL "$(npm root --global)/npm" "$local/lib/node_modules"
+  ln -s ../lib/node_modules/npm/bin/npm-cli.js "$local/bin/npm"
+  for key in registry proxy https-proxy; do
+    value=$(npm config get $key)
+    [ "$value" = null ] || echo "$key=$value"
+  done >"$local/etc/npmrc"
+  authorities=$(npm config get cafile)
+  if [ "$authorities" != null ]; then
+    cp "$authorities" "$local/etc/authorities.crt"
+    echo cafile=/usr/local/etc/authorities.crt >>"$local/etc/npmrc"
+  fi
+  printf 'FROM debian:bookworm-slim\nCOPY usr /usr\n' >"$files/node/Dockerfile"
+  build node:24-bookworm-slim "$files/node"
+}
+
+size_of() { echo $(($(docker image inspect -f '{{.Size}}' "$1") / 1000000)); }
+
+if [ "$1" = build ]; then
+  for directory in etc opt run; do # what the engine writes there is in $files
+    mkdir -p "/$directory" "$files/$directory/upper" "$files/$directory/work"
+    changes=upperdir=$files/$directory/upper,workdir=$files/$directory/work
+    mount -t overlay -o "lowerdir=/$directory,$changes" overlay "/$directory"
+  done
+  # Builds do not use this bridge. With --bridge=none, the engine would delete docker0 of this machine.
+  ip link add "mb${files##*.}" type bridge
+  ip addr add 198.18.255.1/30 dev "mb${files##*.}"
+  start_engine --bridge="mb${files##*.}" --iptables=false --ip-forward=false
+  make_debian
+  make_node
+  mkdir "$files/clone"
+  git ls-files -z --cached --others --exclude-standard | tar --null -T - -c | tar -C "$files/clone" -x
+  build muster --network host "$files/clone"
+  build muster-haproxy --network host --target muster-haproxy "$files/clone"
+  build muster-small --network host --target muster-small "$files/clone"
+  debian=$(size_of debian:bookworm-slim)
+  muster=$(size_of muster)
+  haproxy=$(($(size_of muster-haproxy) - muster))
+  small=$(size_of muster-small)
+  say "muster has $muster MB, $debian of them Debian; muster-haproxy has $haproxy MB more; muster-small has $small MB"
+  [ "$muster" -le 200 ] && [ "$haproxy" -le 20 ] && [ "$small" -le 125 ] || { say 'the images are TOO LARGE' && exit 1; }
+  kill $engine
+  wait $engine || :
+  exec unshare -n sh "$0" run
+fi
+
+# --- the containers; the engine has a network without a way out ---------------------------------------
+
+run() { # run NAME IMAGE COMMAND
+  name=$1
+  shift
+  docker run --detach --network site --name "$name" --hostname "$name" --volume "$files/ledger:/ledger" \
+    --env MUSTER_CLUSTER_ENCRYPT "$@" >/dev/null
+}
+
+wait_for() { # wait_for NAME: until a request reaches this web server
+  for _ in $(seq 300); do
+    [ "$(curl -s -m 5 "$SITE")" != "$1" ] || return 0
+    sleep 0.1
+  done
+  say "$1 gets NO requests"
+  docker exec balancer muster status >&2
+  return 1
+}
+
+act() { # act COMMAND: runs it, and begins a new row in the table of requests
+  say "$*"
+  node bin/muster prove mark "$*"
+  "$@" >/dev/null
+}
+
+if [ "$1" = acts ]; then
+  act run web-3 application-small
+  wait_for web-3
+  act docker stop web-1
+  status=$(docker inspect -f '{{.State.ExitCode}}' web-1)
+  [ "$status" = 0 ] || { say "web-1 ended with status $status: it was KILLED" && exit 1; }
+  act docker start web-1
+  wait_for web-1
+  node bin/muster prove kill-begins
+  act docker kill web-2
+  node bin/muster prove kill-ends
+  act docker pause web-3
+  sleep 5
+  act docker unpause web-3
+  wait_for web-3
+  exit
+fi
+
+# Runs a part of this script while `muster prove` and `wrk` send requests.
+under_load() { # under_load PART OPTIONS
+  part=$1
+  shift
+  wrk --threads 1 --connections 2 --duration 10m --timeout 10s "$SITE" >"$files/wrk" 2>&1 &
+  client=$!
+  node bin/muster prove --url "$SITE" "$@" -- sh "$0" "$part" || {
+    say 'a command failed, or requests were LOST'
+    tail -n 50 "$files/output"
+    exit 1
+  }
+  kill -INT $client
+  wait $client || :
+  grep 'requests in' "$files/wrk"
+  ! grep -E 'Socket errors|Non-2xx' "$files/wrk" || { say 'wrk saw ERRORS' && exit 1; }
+}
+
+compose() { # compose COMMAND: runs docker-compose in a copy of the example
+  docker-compose --project-directory "$files/clone/examples/compose" \
+    --file "$files/clone/examples/compose/docker-compose.yml" "$@" >"$files/output" 2>&1 || {
+    tail -n 20 "$files/output" >&2
+    return 1
+  }
+}
+
+if [ "$1" = compose ]; then
+  act compose up --detach --scale web=5
+  sleep 3
+  act compose up --detach --scale web=2
+  sed -i 's/hello/good morning/' "$files/clone/examples/compose/web/app.js"
+  act compose up --detach --build --scale web=2
+  until curl -s "$SITE" | grep -q morning; do sleep 0.5; done
+  act docker run --detach --network compose_default --name one-more --env MUSTER_CLUSTER_ENCRYPT compose_web
+  act docker restart compose_web_1
+  act docker kill compose_web_2
+  act docker pause one-more
+  sleep 5
+  act docker unpause one-more
+  act docker stop one-more
+  exit
+fi
+
+ip link set lo up
+start_engine
+# Packets between containers of one network do not pass the firewall.
+sysctl -q net.bridge.bridge-nf-call-iptables=0 2>/dev/null || :
+docker network create site >/dev/null
+MUSTER_CLUSTER_ENCRYPT=$(node bin/muster keygen)
+export MUSTER_CLUSTER_ENCRYPT
+
+mkdir "$files/application"
+mkdir --mode 777 "$files/ledger" # the ids of all POSTs that the application has executed
+: >"$files/ledger/executed" && chmod 666 "$files/ledger/executed"
+cat >"$files/application/index.js" <<'END'
+const name = require('os').hostname()
+require('http').createServer((request, response) => {
+  const id = request.headers['x-request-id']
+  if (request.method === 'POST') require('fs').appendFileSync('/ledger/executed', `${id}\n`)
+  setTimeout(() => response.end(name), 50)
+}).listen(3000, () => console.log('the application listens'))
+END
+application='COPY index.js /app/
+CMD ["node", "/app"]'
+printf 'FROM muster\n%s\n' "$application" >"$files/application/Dockerfile"
+printf 'FROM muster-small\n%s\n' "$application" >"$files/application/small"
+{ # an image that has a Node of its own gets the agent
+  echo 'FROM node:24-bookworm-slim'
+  sed -n '/^COPY --from=build/,/^$/{s/=build/=muster/;p}' Dockerfile
+  echo "$application"
+} >"$files/application/on-node"
+build application "$files/application"
+build application-small --file "$files/application/small" "$files/application"
+build application-on-node --file "$files/application/on-node" "$files/application"
+
+say 'starting a balancer and two web servers'
+locked='--read-only --tmpfs /tmp --cap-drop ALL --user 4321'
+run balancer $locked muster-haproxy
+run web-1 $locked --env MUSTER_LOG_FORMAT=json application
+run web-2 --user 1000 application-on-node
+run broken muster sh -c 'exit 1'
+SITE=http://$(docker inspect -f '{{.NetworkSettings.Networks.site.IPAddress}}' balancer)/
+export SITE
+wait_for web-1
+wait_for web-2
+under_load acts --kinds close,keep-alive,post --ledger "$files/ledger/executed"
+
+is_healthy() { docker exec "$1" /bin/sh -c "$(docker inspect -f '{{index .Config.Healthcheck.Test 1}}' "$1")"; }
+is_healthy balancer || { say 'the balancer is UNHEALTHY because of others' && exit 1; }
+is_healthy web-1 && is_healthy web-3 || { say 'a web server is UNHEALTHY' && exit 1; }
+! is_healthy broken || { say 'a container whose command fails is HEALTHY' && exit 1; }
+
+plain=$(docker logs web-1 2>&1 | grep -v '^{.*}$' | sort -u)
+[ "$plain" = 'the application listens' ] || { say "these lines of a log are NOT JSON: $plain" && exit 1; }
+
+! curl -s -m 5 "${SITE%/}:1936" >/dev/null || { say 'the statistics page is OPEN to the network' && exit 1; }
+
+say 'a container without Muster gets the address of a removed one'
+address_of() { docker inspect -f '{{.NetworkSettings.Networks.site.IPAddress}}' "$1"; }
+address=$(address_of web-3)
+docker rm --force web-2 >/dev/null # it was killed, and has no address
+docker run --detach --network none --name stranger --hostname stranger --entrypoint node application /app >/dev/null
+docker network disconnect none stranger
+docker rm --force web-3 >/dev/null
+for _ in 1 2 3; do # a container gets the lowest free address
+  docker network connect site stranger
+  [ "$(address_of stranger)" != "$address" ] || break
+  docker network disconnect site stranger
+  docker run --detach --network site --entrypoint sleep muster 600 >/dev/null
+done
+[ "$(address_of stranger)" = "$address" ] || { say 'the stranger has NOT got the address' && exit 1; }
+for _ in $(seq 60); do
+  ! docker exec balancer muster status | grep -E 'web-3.* maint ' >/dev/null || break
+  sleep 0.5
+done
+for _ in $(seq 50); do
+  [ "$(curl -s -m 5 "$SITE")" = web-1 ] || { say 'the STRANGER gets requests' && exit 1; }
+  sleep 0.2
+done
+
+# The examples must build Muster's images themselves. The layers stay, because there is no network for a new build.
+forget_images() {
+  for image in muster muster-haproxy; do docker tag $image earlier-$image && docker rmi $image; done >/dev/null
+}
+
+say 'starting examples/compose'
+docker ps --quiet | xargs docker rm --force >/dev/null
+forget_images
+! compose config 2>/dev/null || { say 'examples/compose starts WITHOUT a ring key' && exit 1; }
+echo "RING_KEY=$MUSTER_CLUSTER_ENCRYPT" >"$files/clone/examples/compose/.env"
+compose build
+compose up --detach --scale web=2
+SITE=http://127.0.0.1:8080/
+until curl -s -m 5 "$SITE" | grep -q hello; do sleep 0.5; done
+under_load compose
+compose down
+
+say 'starting examples/lab'
+forget_images
+sh test/package/example-lab.sh || { say 'examples/lab does NOT work, or requests were LOST' && exit 1; }
+say 'the images work, and no request was lost'

@@ -1,0 +1,224 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import { dirname, join, relative, resolve } from 'node:path'
+import { parseSync } from 'rolldown/utils'
+import { expect, test } from 'vitest'
+
+/** The modules that each module may import, as the table in docs/architecture.md has them. */
+const below: Record<string, readonly string[]> = {
+  base: [],
+  codec: ['base'],
+  memberlist: ['codec', 'base'],
+  serf: ['memberlist', 'codec', 'base'],
+  joining: ['serf', 'base'],
+  handlers: ['serf', 'base'],
+  docker: ['base'],
+  supervisor: ['docker', 'base'],
+  ledger: [],
+  pool: ['codec', 'base'],
+  haproxy: ['pool', 'base'],
+  import: ['haproxy', 'base'],
+  acme: ['base'],
+  api: ['base'],
+  page: ['api'],
+  journal: ['base'],
+  agent: [
+    'api',
+    'acme',
+    'haproxy',
+    'pool',
+    'journal',
+    'supervisor',
+    'docker',
+    'joining',
+    'handlers',
+    'serf',
+    'memberlist',
+    'codec',
+    'base',
+  ],
+  cli: ['agent', 'api', 'import', 'haproxy', 'handlers', 'serf', 'memberlist', 'codec', 'base'],
+}
+/**
+ * The folders inside each module. A folder imports only those before it. `.` stands for the files beside `index.ts`.
+ * Modules that are not listed have no folders.
+ */
+const order: Record<string, readonly string[]> = {
+  base: ['.', 'drivers'],
+  memberlist: ['wire', '.', 'drivers'],
+  serf: ['.', 'keys', 'core', 'snapshot', 'rpc', 'remote', 'drivers'],
+  joining: ['.', 'mdns'],
+  handlers: ['drivers', '.'],
+  docker: ['.', 'drivers'],
+  supervisor: ['.', 'drivers'],
+  ledger: ['.', 'drivers'],
+  haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
+  acme: ['.', 'drivers'],
+  api: ['.', 'drivers'],
+  page: ['.', 'drivers', 'views'],
+  journal: ['.', 'drivers'],
+  agent: [
+    ...['drivers', 'endpoints', 'config', 'peers', 'joining', 'sentences', 'findings', 'containers'],
+    ...[
+      'certificates',
+      'journal',
+      'draining',
+      'services',
+      'balancing',
+      'why',
+      'configuring',
+      'site',
+      'rpc',
+      '.',
+    ],
+  ],
+  cli: ['serf', 'init', '.'],
+}
+/** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
+const labBelow: Record<string, readonly string[]> = {
+  load: [],
+  simulator: [],
+  testing: ['simulator'],
+  tier: ['load', 'testing', 'simulator'],
+  demo: ['load', 'tier'],
+  picture: ['tier'],
+  prove: ['load', 'tier'],
+  sim: ['simulator'],
+}
+const root = resolve(import.meta.dirname, '../..')
+const src = join(root, 'src')
+const files = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter(name =>
+  /\.tsx?$/.test(name),
+)
+
+interface Import {
+  readonly file: string
+  readonly target: string
+  /** By `import()`: loaded when it is called. */
+  readonly isLate: boolean
+}
+
+function importsOf(file: string): Import[] {
+  const text = readFileSync(file, 'utf8')
+  const { module } = parseSync(file, text)
+  const late = module.dynamicImports.map(found =>
+    text.slice(found.moduleRequest.start, found.moduleRequest.end),
+  )
+  const fixed = module.staticImports.map(found => found.moduleRequest.value)
+  const passed = module.staticExports.flatMap(found =>
+    found.entries.map(entry => entry.moduleRequest?.value ?? ''),
+  )
+  const found = (target: string, isLate: boolean) => ({ file: relative(root, file), target, isLate })
+  return [
+    ...[...fixed, ...passed].filter(target => target !== '').map(target => found(target, false)),
+    ...late.map(quoted => found(quoted.replace(/^['"`]|['"`]$/g, ''), true)),
+  ]
+}
+
+const everyLocal = files
+  .flatMap(name => importsOf(join(src, name)))
+  .filter(found => found.target.startsWith('.'))
+  .map(found => ({ ...found, to: relative(src, resolve(root, dirname(found.file), found.target)) }))
+const local = everyLocal.filter(({ to }) => !to.startsWith('../../'))
+const moduleOf = (path: string) => path.replace(/^src\//, '').split('/')[0] as string
+
+test('every module has its place in the picture', () => {
+  expect(
+    [...new Set(files.filter(name => name.includes('/')).map(moduleOf))].filter(
+      name => !(name in below),
+    ),
+  ).toEqual([])
+})
+
+test('a module imports only modules below it', () => {
+  const wrong = local.filter(({ file, to }) => {
+    const [from, target] = [moduleOf(file), moduleOf(to)]
+    if (from === target) return false
+    return !(below[from] ?? []).includes(target)
+  })
+  expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+})
+
+// schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
+test('other modules import a module only by its index.ts, or by its schema.ts', () => {
+  const isEntrance = (to: string) => /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to)
+  const wrong = local.filter(({ file, to }) => moduleOf(file) !== moduleOf(to) && !isEntrance(to))
+  // the agent and the commands are loaded late, one by one, so that a node loads only what it uses
+  const late = wrong.filter(({ file, to }) => !(moduleOf(file) === 'cli' && moduleOf(to) === 'agent'))
+  // a browser cannot load api/index.ts, so the page takes only types from there
+  const rest = late.filter(({ file, to }) => !(moduleOf(file) === 'page' && to === 'api/site.ts'))
+  expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+})
+
+test('the product loads test tools only when one of their commands is called', () => {
+  const wrong = everyLocal.filter(({ file, to, isLate }) => {
+    if (!to.startsWith('../../')) return false
+    if (file.endsWith('.test.ts')) return !/^\.\.\/(lab|test|schema)\//.test(to)
+    return !(isLate && moduleOf(file) === 'cli' && to.startsWith('../../lab/'))
+  })
+  expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+})
+
+test('the folders of the test tools import in one direction', () => {
+  const lab = join(root, 'lab')
+  const names = readdirSync(lab, { recursive: true, encoding: 'utf8' }).filter(name =>
+    name.endsWith('.ts'),
+  )
+  const wrong = names
+    .flatMap(name => importsOf(join(lab, name)))
+    .filter(({ file, target }) => {
+      const to = relative(lab, resolve(root, dirname(file), target))
+      if (!target.startsWith('.') || to.startsWith('../../')) return false
+      const [from, folder] = [
+        relative(lab, join(root, file)).split('/')[0] as string,
+        to.split('/')[0] as string,
+      ]
+      return from !== folder && !(labBelow[from] ?? []).includes(folder)
+    })
+  expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+})
+
+/** The folder of a file in a module: `drivers` for `serf/drivers/serf.ts`, and `.` for files beside `index.ts`. */
+const folderOf = (path: string) => (path.split('/').length > 2 ? (path.split('/')[1] as string) : '.')
+const isExempt = (path: string) => /\.test\.ts$|^\w+\/index\.tsx?$/.test(path)
+
+test('every folder of a module has its place in the order', () => {
+  const used = files.filter(name => name.includes('/') && !isExempt(name))
+  const places = new Set(used.map(name => `${moduleOf(name)}/${folderOf(name)}`))
+  const missing = [...places].filter(
+    place => !(order[moduleOf(place)] ?? ['.']).includes(place.split('/')[1] as string),
+  )
+  expect(missing).toEqual([])
+})
+
+test('a folder of a module imports only folders that come before it in the order', () => {
+  const wrong = local.flatMap(({ file, to }) => {
+    const [name, from] = [moduleOf(file), file.replace(/^src\//, '')]
+    if (name !== moduleOf(to) || isExempt(from) || isExempt(to)) return []
+    const folders = order[name] ?? ['.']
+    return folders.indexOf(folderOf(to)) > folders.indexOf(folderOf(from))
+      ? [`${from} imports ${to}`]
+      : []
+  })
+  expect(wrong.sort()).toEqual([])
+})
+
+const world =
+  /\b(setTimeout|setInterval|Date\.now|Math\.random|randomBytes|performance\.now)\b\s*\(|(?<![-\w])process\.(?!env\b)/
+const worldModules = /^node:(fs|net|dgram|child_process|http|https|dns|os|tls)/
+
+test('the world is touched in drivers, base and cli only', () => {
+  const simulator = readdirSync(join(root, 'lab/simulator'), { recursive: true, encoding: 'utf8' })
+  const outside = [...files, ...simulator.map(name => `../../lab/simulator/${name}`)].filter(
+    name => /\.tsx?$/.test(name) && !/^(base|cli)\/|\/drivers\/|\.test\.ts$/.test(name),
+  )
+  const modules = outside
+    .flatMap(name => importsOf(join(src, name)))
+    .filter(({ target }) => worldModules.test(target))
+  const pure = modules.filter(({ target }) => target !== 'node:net') // isIP and its kin are pure
+  const calls = outside.filter(name => {
+    const code = readFileSync(join(src, name), 'utf8').replace(/\/\*[\s\S]*?\*\/|\/\/.*$/gm, '')
+    return world.test(code)
+  })
+  expect(pure.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+  expect(calls).toEqual([])
+})

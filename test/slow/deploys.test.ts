@@ -1,0 +1,268 @@
+/**
+ * Deploys as people try them, under 100 POSTs a second: no request is lost, and none runs twice. `npm run test:deploys` runs this
+ * file, because most applications here need 14 s to start.
+ */
+import { randomBytes } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import type { Load } from '../../lab/load/index.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import {
+  loadOn,
+  PATIENT_CHECK,
+  poolOf,
+  Tier,
+  type TierAgent,
+  untilReady,
+  verdictOn,
+  WEBAPP,
+} from '../../lab/harness/tier.ts'
+
+const START_S = 14
+const KEY = randomBytes(32).toString('base64')
+const RUN = `exec ${process.execPath} ${WEBAPP}`
+
+/** Answers the readiness check, and every other request with a 500. */
+const BROKEN = `require("http").createServer((q, a) => { a.statusCode = q.url === "/" && q.method === "GET" ? 200 : 500; a.end() }).listen(process.env.PORT, process.env.HOST)`
+
+interface Site {
+  readonly tier: Tier
+  readonly lb: TierAgent
+  readonly webs: readonly TierAgent[]
+  readonly load: Load
+  /** Installs a new version of the application on all hosts: the lines of a shell script. */
+  release(script: string): void
+}
+
+/** A balancer and servers `web-2`, `web-3` …, whose application is a shell script. */
+async function standUp(tier: Tier, count: number, more: object = {}): Promise<Site> {
+  const app = join(tier.directory, 'app.sh')
+  const release = (script: string) => writeFileSync(app, script)
+  release(RUN)
+  const cluster = { profile: 'local', encrypt: KEY }
+  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const names = Array.from({ length: count }, (_, index) => `web-${index + 2}`)
+  const webs = names.map((name, index) => {
+    const { web } = tier.services(name, index + 2) as { web: { env: Record<string, string> } }
+    const { PORT: _, ...env } = web.env
+    const service = { ...web, env, command: ['sh', app], ...more }
+    const join = [tier.gossip(1)]
+    return tier.muster(name, index + 2, { cluster: { ...cluster, join }, services: { web: service } })
+  })
+  await untilReady(lb, names)
+  const load = loadOn(tier, { rates: { post: 100 } })
+  return { tier, lb, webs, load, release }
+}
+
+async function expectNothingLost({ tier, load }: Site): Promise<void> {
+  const { lost, doubled, unknown, failures, posts } = await verdictOn(tier, load)
+  expect({ lost, doubled, unknown, failures: failures.slice(0, 5) }).toEqual({
+    ...{ lost: 0, doubled: 0, unknown: 0, failures: [] },
+  })
+  expect(posts).toBeGreaterThan(100)
+}
+
+/** Changes the configuration of a host's service, as an editor would. */
+function edit(agent: TierAgent, version: string): void {
+  const path = join(agent.directory, 'muster.yaml')
+  const config = JSON.parse(readFileSync(path, 'utf8')) as {
+    services: { web: { env: Record<string, string> } }
+  }
+  config.services.web.env['VERSION'] = version
+  writeFileSync(path, JSON.stringify(config))
+}
+
+const pidOf = async (agent: TierAgent) => (await agent.status()).services[0]?.pid
+
+test.concurrent('a shell loop of muster apply over all hosts loses nothing', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 2)
+  site.release(`sleep ${START_S}; ${RUN}`)
+  for (const web of site.webs) {
+    edit(web, '2')
+    await tier.ask(web, 'apply')
+  }
+  await expectNothingLost(site)
+})
+
+test.concurrent('if all hosts apply a change at once, they take turns and lose nothing', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 2)
+  site.release(`sleep ${START_S}; ${RUN}`)
+  for (const web of site.webs) edit(web, '2')
+  await Promise.all(site.webs.map(web => tier.ask(web, 'apply')))
+  await expectNothingLost(site)
+})
+
+test.concurrent('muster restart --everywhere replaces all instances and loses nothing', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 2)
+  const before = await Promise.all(site.webs.map(pidOf))
+  site.release(`sleep ${START_S}; ${RUN}`)
+  await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+  const after = await Promise.all(site.webs.map(pidOf))
+  expect(after.every((pid, index) => pid !== undefined && pid !== before[index])).toBe(true)
+  await expectNothingLost(site)
+})
+
+test.concurrent('a host that an operator has drained gets the new version, and stays drained', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 3)
+  await tier.ask(site.lb, 'drain', 'web-2')
+  const before = await Promise.all(site.webs.map(pidOf))
+  const told = await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+  expect(told).toContain('web-2: ready, but gets no requests, because it is drained')
+  expect(told).toContain('web-3: ready; watching it for')
+  const after = await Promise.all(site.webs.map(pidOf))
+  expect(after.every((pid, index) => pid !== undefined && pid !== before[index])).toBe(true)
+  await untilReady(site.lb, ['web-3', 'web-4'])
+  await expectNothingLost(site)
+})
+
+test.concurrent('a host that was dead during a deploy gets no requests with its old version', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 3)
+  const dead = site.webs[2] as TierAgent
+  const pid = await pidOf(dead)
+  site.load.killBegins()
+  await tier.signal(dead.name, 'KILL')
+  await tier.signal(pid as number, 'KILL')
+  await eventually(
+    () => site.lb.status(),
+    ({ members }) => members.failed === 1,
+  )
+  site.load.killEnds()
+  const told = await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+  expect(told).toContain('web-4 does not answer, so it keeps its version, and gets no requests')
+  tier.startAgain(dead.name, 4)
+  await eventually(
+    () => dead.status(),
+    ({ services }) => services[0]?.state === 'ready',
+  )
+  const server = (await poolOf(site.lb)).find(({ name }) => name === dead.name)
+  expect(server?.state).toBe('drain')
+  expect(server?.reason).toContain('may have an old version')
+  await tier.ask(dead, 'restart', 'web')
+  await tier.ask(site.lb, 'drain', '--undo', dead.name)
+  await untilReady(site.lb, ['web-2', 'web-3', 'web-4'])
+  const { lost, doubled, unknown, postsAtKills } = await verdictOn(tier, site.load)
+  expect({ lost, doubled }).toEqual({ lost: 0, doubled: 0 })
+  expect(unknown).toBeLessThanOrEqual(postsAtKills)
+})
+
+test.concurrent('two agents that get SIGTERM at the same moment and start again lose nothing', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 2)
+  site.release(`sleep ${START_S}; ${RUN}`)
+  await Promise.all(
+    site.webs.map(async ({ name, part }, index) => {
+      await tier.signal(name, 'TERM')
+      await part.exited
+      tier.startAgain(name, index + 2)
+    }),
+  )
+  await untilReady(
+    site.lb,
+    site.webs.map(({ name }) => name),
+  )
+  await expectNothingLost(site)
+})
+
+test.concurrent('one server alone loses nothing with port: auto, by apply and by restart', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 1, { port: 'auto' })
+  const [web] = site.webs as [TierAgent]
+  site.release(`sleep ${START_S}; ${RUN}`)
+  edit(web, '2')
+  await tier.ask(web, 'apply')
+  await tier.ask(web, 'restart', 'web')
+  await expectNothingLost(site)
+})
+
+test.concurrent('if the only server has a fixed port and its new version does not start, the command says that users are affected', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 1)
+  const [web] = site.webs as [TierAgent]
+  await site.load.stop()
+  site.release('echo "Error: no such table: users"; exit 1')
+  const failure = String(await tier.ask(web, 'restart', 'web').catch(String))
+  expect(failure).toContain('no such table: users')
+  expect(failure).toContain('users are affected: pool web has no server in traffic')
+  site.release(RUN)
+  expect(await tier.ask(web, 'restart', 'web')).toContain('gets requests of pool web')
+})
+
+const BAD_VERSIONS = {
+  'dies at once': ['echo "Error: no such table: users"; exit 1', 'exit status 1', {}],
+  'never gets ready': ['sleep 300', 'not ready within 5', { ready: { http: '/', timeout: '5s' } }],
+  'listens on another port': [
+    `export PORT=3999; ${RUN}`,
+    '3999',
+    { ready: { http: '/', timeout: '5s' } },
+  ],
+  'crashes after some seconds': [
+    `(${RUN}) & sleep 4; echo "Error: connection lost"; exit 1`,
+    'exit status 1',
+    {},
+  ],
+  'answers with errors': [`exec ${process.execPath} -e '${BROKEN}'`, 'were answered with an error', {}],
+} as const
+
+for (const [what, [script, words, more]] of Object.entries(BAD_VERSIONS))
+  test.concurrent(`a new version that ${what} reaches only the first host, and the error says why`, async () => {
+    await using tier = await Tier.open()
+    const site = await standUp(tier, 3, more)
+    const before = await Promise.all(site.webs.map(pidOf))
+    site.release(script)
+    const failure = await tier.ask(site.lb, 'restart', 'web', '--everywhere').catch(String)
+    const [firstLine = ''] = String(failure)
+      .split('\n')
+      .filter(line => line.includes('failed'))
+    expect(firstLine).toContain(words)
+    const after = await Promise.all(site.webs.map(pidOf))
+    expect(after.slice(1)).toEqual(before.slice(1))
+    if (what !== 'answers with errors' && what !== 'crashes after some seconds')
+      return await expectNothingLost(site)
+    await site.load.stop()
+    const names = site.webs.map(({ name }) => name)
+    await untilReady(site.lb, names.slice(1)) // the bad version gets no more requests
+    const load = loadOn(tier, { rates: { post: 100 } })
+    site.release(RUN)
+    await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+    await untilReady(site.lb, names)
+    await expectNothingLost({ ...site, load })
+  })
+
+test.concurrent('a server that was kept out after many crashes gets requests right after a restart', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 2, { restart: { max: '100ms' } })
+  const [web] = site.webs as [TierAgent]
+  site.load.killBegins()
+  await eventually(
+    async () => {
+      const servers = await poolOf(site.lb)
+      const isReady = servers.some(({ name, state }) => name === web.name && state === 'ready')
+      const pid = await pidOf(web)
+      if (isReady && pid !== undefined) await tier.signal(pid, 'KILL').catch(() => undefined) // it may have ended
+      return servers
+    },
+    servers => servers.some(({ why }) => why?.code === 'held-out'),
+  )
+  site.load.killEnds()
+  expect(await tier.ask(web, 'restart', 'web')).toContain('gets requests of pool web')
+  await untilReady(site.lb, ['web-2', 'web-3'])
+  await site.load.stop()
+})
+
+test.concurrent('a version that needs a minute to start is awaited if ready.timeout allows it', async () => {
+  await using tier = await Tier.open()
+  const site = await standUp(tier, 2, { ready: { http: '/', timeout: '90s' } })
+  site.release(`sleep 60; ${RUN}`)
+  await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+  await eventually(
+    () => site.lb.status(),
+    ({ balancer }) => balancer?.pools[0]?.servers.every(({ state }) => state === 'ready') === true,
+  )
+  await expectNothingLost(site)
+})

@@ -1,0 +1,86 @@
+/** `muster logs -f --everywhere` over three hosts, while a service, an agent and a cable break. */
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import type { HostLine } from '../../src/cli/output/log-source.ts'
+import { Hosts } from '../../lab/harness/hosts.ts'
+import { eventually } from '../../lab/harness/parts.ts'
+import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
+
+/** Prints its pid, a number and the time, 20 times a second. */
+const TALKER = `let n = 0; setInterval(() => console.log(process.pid, ++n, Date.now()), 50)`
+const services = { web: { command: [process.execPath, '-e', TALKER], restart: { min: '100ms' } } }
+const encrypt = Buffer.alloc(32, 7).toString('base64')
+const MUSTER = join(import.meta.dirname, '../../bin/muster')
+
+/** Follows the logs of all hosts, as an operator on this agent's host does. */
+function followLogs(tier: Tier, { socket }: TierAgent) {
+  const options = ['-f', '--everywhere', '--since', '1h', '-o', 'json', '--socket', socket]
+  const { child } = tier.run('follower', [process.execPath, MUSTER, 'logs', 'web', ...options])
+  const lines: HostLine[] = []
+  /** For each line, the time from its writing to its arrival here. */
+  const delaysMs: number[] = []
+  let [rest, messages] = ['', '']
+  child.stdout?.on('data', (chunk: Buffer) => {
+    const texts = (rest + chunk.toString()).split('\n')
+    rest = texts.pop() ?? ''
+    for (const line of texts.map(text => JSON.parse(text) as HostLine)) {
+      lines.push(line)
+      delaysMs.push(Date.now() - Number(line.line.split(' ')[2]))
+    }
+  })
+  child.stderr?.on('data', (chunk: Buffer) => {
+    messages += chunk.toString()
+  })
+  const linesFrom = (node: string) => lines.filter(line => line.node === node).map(({ line }) => line)
+  return { linesFrom, delaysMs, messages: () => messages }
+}
+
+test('logs -f --everywhere shows each line of three hosts within a second, and after an outage the rest, none missing and none twice', async () => {
+  const hosts = await Hosts.open([1, 2, 3])
+  await using tier = await Tier.open(hosts)
+  const agents = [1, 2, 3].map(host => {
+    const cluster = { profile: 'local', encrypt, join: host === 1 ? [] : [tier.gossip(1)] }
+    const more = host === 3 ? { api: { command: 'echo ready; sleep 1000' } } : {}
+    return tier.muster(`host-${host}`, host, { cluster, services: { ...services, ...more } })
+  })
+  const written = (host: number) => linesOf(join(tier.directory, `host-${host}`, 's/services/web.log'))
+  const [first, second] = agents as [TierAgent, TierAgent]
+  await eventually(
+    () => first.status(),
+    ({ members }) => members.alive === 3,
+  )
+  await expect(tier.ask(first, 'logs', 'api')).rejects.toThrow(
+    'host-1 has no service "api"; its services are: web. It is on host-3; add --everywhere',
+  )
+  expect(await tier.ask(first, 'logs', 'api', '--everywhere')).toMatch(/ host-3 +ready$/)
+  const follower = followLogs(tier, first)
+  const untilShown = async (host: number) => {
+    const newest = await eventually(() => written(host).at(-1) ?? '', Boolean)
+    const shown = () => follower.linesFrom(`host-${host}`)
+    return eventually(shown, lines => lines.includes(newest))
+  }
+  await Promise.all([1, 2, 3].map(untilShown))
+  await eventually(
+    // 100 lines in a row, on a machine that may be busy at first
+    () => follower.delaysMs.slice(-100),
+    delaysMs => delaysMs.length === 100 && Math.max(...delaysMs) < 1_000,
+  )
+  const delaysMs = follower.delaysMs.slice(-100).sort((a, b) => a - b)
+  console.log(`lines were shown after ${delaysMs[50]} ms (median), ${delaysMs[99]} ms (maximum)`)
+
+  await tier.signal(Number(written(1).at(-1)?.split(' ')[0]), 'KILL')
+  await second.part.end('SIGKILL')
+  await hosts.cutLink(3)
+  await eventually(follower.messages, text => text.includes('host-2') && text.includes('host-3'))
+  await untilShown(1)
+  tier.startAgain('host-2', 2)
+  await hosts.healLink(3)
+  await Promise.all([1, 2, 3].map(untilShown))
+
+  for (const host of [1, 2, 3]) {
+    const shown = follower.linesFrom(`host-${host}`)
+    expect(shown).toEqual(written(host).slice(0, shown.length))
+  }
+  expect(follower.messages().match(/does not answer/g)).toHaveLength(2)
+  expect(new Set(written(1).map(line => line.split(' ')[0])).size).toBe(2) // the killed service has run again
+})
