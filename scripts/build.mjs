@@ -67,7 +67,11 @@ const PAGE_BYTES_MAX = 40_000
 
 /** Writes the dashboard with its script and its style inside. @returns the modules in it */
 async function buildPage(path) {
-  const page = await rolldown({ input: 'src/dashboard/index.tsx', platform: 'browser', logLevel: 'warn' })
+  const page = await rolldown({
+    input: 'src/dashboard/index.tsx',
+    platform: 'browser',
+    logLevel: 'warn',
+  })
   const [{ code, moduleIds }] = (await page.generate({ format: 'esm', minify: true })).output
   await page.close()
   if (/<\/?script|<!--/i.test(code)) throw new Error('the script of the page would break its HTML')

@@ -3,7 +3,9 @@ import type { Sample } from './target.ts'
 
 /** A file of `test/fixtures/vectors`: bytes recorded from real agents. */
 export function recorded<T>(name: 'memberlist' | 'serf' | 'serf-rpc'): T {
-  return JSON.parse(readFileSync(new URL(`../../test/fixtures/vectors/${name}.json`, import.meta.url), 'utf8')) as T
+  return JSON.parse(
+    readFileSync(new URL(`../../test/fixtures/vectors/${name}.json`, import.meta.url), 'utf8'),
+  ) as T
 }
 
 /** Serf's messages, tags, coordinates and snapshots whose names begin with one of `starts`. */

@@ -3,7 +3,7 @@ import type { Engine } from '../serf/index.ts'
 import type { ServiceReason, Supervisor } from '../supervisor/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import type { Configuring } from './apply/configuring.ts'
-import { otherBalancers } from '../cluster/tags/balancers.ts'
+import { otherBalancers } from '../cluster/index.ts'
 import type { JournalWriter } from './journal/journal-writer.ts'
 import type { HostServices } from './services/services.ts'
 

@@ -5,49 +5,58 @@
 import { join } from 'node:path'
 import { type ApiBackend, RefusedError, startApi } from '../api/index.ts'
 import { componentLog, type Deps, isMainOfContainer, Scope } from '../base/index.ts'
+import {
+  answerWhy,
+  askForVerdict,
+  loadReport,
+  OtherAgents,
+  type Site,
+  type Sources,
+  whyReport,
+} from '../diagnostics/index.ts'
 import { Agent } from './agent.ts'
 import { checkBalancing, startBalancing } from './balancer/balancing.ts'
 import { certificateMessages, certificateWarnings } from './certificates/report.ts'
 import { keepCertificates, startCertificates } from './certificates/start-certificates.ts'
 import { type AgentConfig, saveLastGood } from '../config/index.ts'
 import { Configuring } from './apply/configuring.ts'
-import { followSites, sitesWarnings } from '../providers/docker/follow-sites.ts'
+import {
+  followSites,
+  Sites,
+  SitesFile,
+  sitesTag,
+  sitesWarnings,
+  startDiscovery,
+} from '../providers/index.ts'
 import { Generations } from './apply/generations.ts'
 import { startWatching } from './apply/watching.ts'
-import { startDiscovery } from '../providers/docker/discovery.ts'
-import { Sites, sitesTag } from '../providers/docker/sites.ts'
 import { Dashboard } from './dashboard.ts'
-import { drainCommands } from '../drain/commands.ts'
-import { OperatorDrains } from '../drain/operator-drains.ts'
+import { drainCommands, OperatorDrains } from '../drain/index.ts'
 import { claimDirectory, lockRunDir } from './drivers/run-dir-lock.ts'
-import { SitesFile } from '../providers/docker/drivers/sites-file.ts'
 import { isDiskFull } from './drivers/usage.ts'
-import { TagsFile } from '../cluster/drivers/tags-file.ts'
-import { isOwnQuery } from '../cluster/tags/balancers.ts'
-import { assertTagsFit, NodeTags } from '../cluster/tags/node-tags.ts'
-import { keyWarnings, startEngine } from '../cluster/engine.ts'
+import {
+  assertTagsFit,
+  followAddress,
+  isOwnQuery,
+  keyWarnings,
+  NodeTags,
+  pingBalancers,
+  startEngine,
+  startJoining,
+  startPeers,
+  TagsFile,
+} from '../cluster/index.ts'
 import { collectEarlyEvents, startHandlers } from '../handlers/index.ts'
-import { followAddress } from '../cluster/joining/follow-address.ts'
-import { pingBalancers } from '../cluster/joining/ping-balancers.ts'
-import { startJoining } from '../cluster/joining/start-joining.ts'
 import { EventLog, memberReport } from './journal/event-log.ts'
 import { historyOf } from './journal/journal-api.ts'
 import { startJournalWriter } from './journal/journal-writer.ts'
-import { startPeers } from '../cluster/peers/peers.ts'
 import { type AgentLog, rpcWarnings, startRpc } from './rpc/rpc.ts'
-import { Deploys } from '../deploy/deploys.ts'
-import { Releases } from '../deploy/releases.ts'
+import { Deploys, Releases } from '../deploy/index.ts'
 import { HostMeter } from './services/host-meter.ts'
 import { logsOf } from './services/logs.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
 import { HostServices, type StartupAbort, replaceOutdated, startServices } from './services/services.ts'
-import { askForVerdict } from '../diagnostics/report/other-balancers.ts'
-import type { Site } from '../diagnostics/report/site.ts'
 import { statusOf } from './status.ts'
-import { OtherAgents } from '../diagnostics/why/other-agents.ts'
-import { answerWhy } from '../diagnostics/why/query.ts'
-import { whyReport } from '../diagnostics/why/report.ts'
-import type { Sources } from '../diagnostics/why/sources.ts'
 
 const HANDOVER_ENDS_CONTAINER =
   'nothing was done: this agent is the main process of a container, which would end with it. Restart the container instead'
@@ -213,7 +222,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   if (balancing !== undefined) {
     const followDeps = { clock, log, serf, containers, configuring, askNode: keyring && askNode }
     followSites(sites, followDeps, scope)
-    const { Site } = await import('../diagnostics/report/site.ts') // only balancers need it
+    const { Site } = await loadReport()
     site = new Site({
       ...{ sources, balancing, supervisor, journal },
       config: () => configuring.inForce,

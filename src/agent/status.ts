@@ -11,10 +11,8 @@ import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
 import { type Balancing, haproxyProcessOf } from './balancer/balancing.ts'
 import { certificateReport } from './certificates/report.ts'
-import { toSentence } from '../messages/to-sentence.ts'
-import { recentFailureOf } from '../diagnostics/why/local-facts.ts'
-import { quickReport } from '../diagnostics/why/report.ts'
-import type { Sources } from '../diagnostics/why/sources.ts'
+import { toSentence } from '../messages/index.ts'
+import { quickReport, recentFailureOf, type Sources } from '../diagnostics/index.ts'
 
 interface StatusDeps {
   readonly node: string

@@ -268,7 +268,8 @@ export const API_COMMANDS: readonly AgentCommand[] = [
     notes: 'The generation is the number of an earlier configuration. The default is the previous one.',
     examples: ['muster rollback --list', 'muster rollback 7'],
     connection: 'api',
-    run: async (options, [generation]) => (await import('./commands/plan.ts')).runRollback(options, generation),
+    run: async (options, [generation]) =>
+      (await import('./commands/plan.ts')).runRollback(options, generation),
   },
   {
     usage: 'template [name]',

@@ -8,7 +8,10 @@ import { program } from './program.ts'
 const LAB_COMMANDS = new Map([
   ['demo', async (args: string[]) => (await import('../../lab/demo/command.ts')).runDemo(args)],
   ['prove', async (args: string[]) => (await import('../../lab/prove/command.ts')).runProve(args)],
-  ['sim', async (args: string[]) => (await import('../../lab/simulator/command/command.ts')).runSim(args)],
+  [
+    'sim',
+    async (args: string[]) => (await import('../../lab/simulator/command/command.ts')).runSim(args),
+  ],
 ])
 
 /** Returns the arguments after `muster serf`, or after a link to this program named `serf`. */

@@ -8,10 +8,8 @@ import {
 } from '../base/index.ts'
 import { Keyring } from '../memberlist/index.ts'
 import { type Engine, type Serf, type SerfConfig, startRemoteSerf, startSerf } from '../serf/index.ts'
-import type { AgentConfig } from '../config/index.ts'
-import { ownAddressesText } from '../config/drivers/own-address.ts'
-import type { Warning } from '../messages/codes.ts'
-import { toSentence } from '../messages/to-sentence.ts'
+import { type AgentConfig, ownAddressesText } from '../config/index.ts'
+import { toSentence, type Warning } from '../messages/index.ts'
 
 /** This host does not have the address of `cluster.bind`. Gossip was not started. */
 class AddressGoneError extends MusterError {

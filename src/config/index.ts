@@ -10,3 +10,6 @@ export { type AgentConfig, type ConfigInput, loadConfig, withoutDefaults } from 
 export { ConfigError } from './problems.ts'
 export { facilityNumber } from './schema.ts'
 export { readEnvFiles } from './env-files.ts'
+export { settingChanges } from './changes.ts'
+export { ownAddressesText, watchAddress } from './drivers/own-address.ts'
+export { systemWorld } from './drivers/world.ts'

@@ -8,8 +8,8 @@ import {
 import type { Random } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { ReleaseEnd, ReleaseRun, ServiceSpec, Supervisor } from '../supervisor/index.ts'
-import { toSentence } from '../messages/to-sentence.ts'
-import { withCurrentEnvFiles } from '../agent/services/env-files.ts'
+import { toSentence } from '../messages/index.ts'
+import { withCurrentEnvFiles } from './env-files.ts'
 
 interface ReleasesDeps {
   readonly node: string

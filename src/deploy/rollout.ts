@@ -2,11 +2,9 @@ import type { RolloutReport, TrafficReport } from '../api/index.ts'
 import type { Clock } from '../base/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
-import type { DrainCourse } from '../drain/leaving-services.ts'
-import { askAboutPool, type PoolAnswer } from '../drain/queries.ts'
-import { balancersIn } from '../cluster/tags/balancers.ts'
-import type { Rollout, Warning } from '../messages/codes.ts'
-import { toSentence } from '../messages/to-sentence.ts'
+import { askAboutPool, type DrainCourse, type PoolAnswer } from '../drain/index.ts'
+import { balancersIn } from '../cluster/index.ts'
+import { type Rollout, toSentence, type Warning } from '../messages/index.ts'
 
 const STARTUP_MS = 2_000
 

@@ -7,12 +7,7 @@ import {
   MusterError,
   type Timer,
 } from '../base/index.ts'
-import type {
-  BalancerStatus,
-  CountRequests,
-  ServerStatistics,
-  ServerStatus,
-} from '../haproxy/index.ts'
+import type { BalancerStatus, CountRequests, ServerStatistics, ServerStatus } from '../haproxy/index.ts'
 import {
   type DrainRecord,
   DrainRecords,
@@ -25,8 +20,8 @@ import {
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { DrainsFile } from './drivers/drains-file.ts'
-import { answerQuery, otherBalancers } from '../cluster/tags/balancers.ts'
-import type { ServerCounts } from '../messages/codes.ts'
+import { answerQuery, otherBalancers } from '../cluster/index.ts'
+import type { ServerCounts } from '../messages/index.ts'
 import { PoolAnswers } from './pool-answers.ts'
 import {
   askForRecords,

@@ -2,10 +2,8 @@ import { type Clock, formatCount, type Log, messageOf, sleep, sumOf } from '../b
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Drainer, ServiceStatus, Supervisor } from '../supervisor/index.ts'
-import { askBalancers, balancersIn } from '../cluster/tags/balancers.ts'
-import type { NodeTags } from '../cluster/tags/node-tags.ts'
-import type { Warning } from '../messages/codes.ts'
-import { toSentence } from '../messages/to-sentence.ts'
+import { askBalancers, balancersIn, type NodeTags } from '../cluster/index.ts'
+import { toSentence, type Warning } from '../messages/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {
   askAboutPool,

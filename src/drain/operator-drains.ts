@@ -18,10 +18,9 @@ import {
   USER_CHARACTERS_MAX,
 } from '../pool/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
-import { balancersIn, otherBalancers } from '../cluster/tags/balancers.ts'
-import { poolTag } from '../cluster/tags/endpoints.ts'
-import { namedServers } from '../providers/gossip/servers.ts'
-import { toSentence } from '../messages/to-sentence.ts'
+import { balancersIn, otherBalancers, poolTag } from '../cluster/index.ts'
+import { namedServers } from '../providers/index.ts'
+import { toSentence } from '../messages/index.ts'
 import {
   askAboutDrain,
   askForRecords,

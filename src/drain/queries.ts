@@ -32,8 +32,8 @@ import {
   isServerName,
 } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
-import { askBalancers } from '../cluster/tags/balancers.ts'
-import type { ServerCounts, PoolBelowMinimum } from '../messages/codes.ts'
+import { askBalancers } from '../cluster/index.ts'
+import type { PoolBelowMinimum, ServerCounts } from '../messages/index.ts'
 
 /** Maximum wait for an answer. Balancers ask HAProxy first. */
 const ANSWER_MS = 1_000

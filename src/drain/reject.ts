@@ -1,8 +1,8 @@
 import { RefusedError } from '../api/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
-import { balancersIn } from '../cluster/tags/balancers.ts'
-import { toSentence } from '../messages/to-sentence.ts'
+import { balancersIn } from '../cluster/index.ts'
+import { toSentence } from '../messages/index.ts'
 import { askAboutDrain, askAboutPool, findPoolBelowMinimum } from './queries.ts'
 
 /** Answers can be lost. */

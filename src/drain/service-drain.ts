@@ -3,7 +3,7 @@
  * Repeats the query, because each balancer answers a Serf query only once.
  */
 import { type Clock, sleep } from '../base/index.ts'
-import type { PoolBelowMinimum } from '../messages/codes.ts'
+import type { PoolBelowMinimum } from '../messages/index.ts'
 import { findPoolBelowMinimum, type ServiceDrainAnswer, type ServiceDrainRequest } from './queries.ts'
 
 /** Time limit for the answers to a query, and the minimum time from one query to the next. */

@@ -4,7 +4,14 @@ import type { NotableVisitors, Problem } from '../haproxy/index.ts'
 import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
 import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
-import type { AddressWarning } from '../cluster/joining/follow-address.ts'
+
+/** A setting has an address that this host has lost. */
+export interface AddressWarning {
+  readonly code: 'address-gone'
+  readonly place: string
+  readonly ip: string
+  readonly present: string
+}
 
 export type CodedMessage =
   | Reason

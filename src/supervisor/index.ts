@@ -6,7 +6,7 @@
  * `steps.ts` decides which service starts or stops next. `service-core.ts` is the state
  * machine of one service. `runtime.ts` is the interface to processes and containers.
  */
-export type { LogPage, LogQuery } from '../logs/drivers/logs.ts'
+export type { LogPage, LogQuery } from '../logs/index.ts'
 export { checkReadiness } from './drivers/readiness.ts'
 export type { ReleaseRun } from './drivers/release-run.ts'
 export type { Drainer, ServiceStatus } from './drivers/service.ts'

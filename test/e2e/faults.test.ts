@@ -5,7 +5,15 @@ import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
 import { eventually } from '../../lab/harness/parts.ts'
-import { ask, loadOn, PATIENT_CHECK, poolOf, readyIn, Tier, untilReady } from '../../lab/harness/tier.ts'
+import {
+  ask,
+  loadOn,
+  PATIENT_CHECK,
+  poolOf,
+  readyIn,
+  Tier,
+  untilReady,
+} from '../../lab/harness/tier.ts'
 
 const deps = { clock: systemClock, random: systemRandom }
 const LOCAL = { profile: 'local' } // who has vanished is found within a second or two

@@ -3,7 +3,15 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { eventually } from '../../lab/harness/parts.ts'
 import { members, Ring, type RingAgent, serf } from '../../lab/harness/ring.ts'
-import { ask, loadOn, readyIn, siteTemplate, Tier, untilReady, verdictOn } from '../../lab/harness/tier.ts'
+import {
+  ask,
+  loadOn,
+  readyIn,
+  siteTemplate,
+  Tier,
+  untilReady,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
 
 const tagsOf = async (agent: RingAgent) =>
   (await members(agent)).find(row => row.name === agent.name)?.tags ?? {}

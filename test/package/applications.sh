@@ -4,7 +4,7 @@
 # Sets up each program of test/package/applications on bare Debian 12 machines, by `muster init` alone, and deploys a new version
 # under load. Fails if a request was lost, or ran twice. Then the application's user tries to get more rights. Needs to be root.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 script=test:applications downloads='nodejs gunicorn python3-django puma ruby-rack nginx php-fpm python3-grpcio curl iproute2'
 . test/package/machines.sh

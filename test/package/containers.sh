@@ -8,7 +8,7 @@
 # Starts a Docker engine of its own, and makes the base images from Debian packages: no registry for
 # images is needed. At the end, also when this is killed, nothing is left of both. Needs to be root.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 say() { printf '%s\n' "muster: $*" >&2; }
 

@@ -4,7 +4,7 @@
 # Makes the Debian package, and runs packaging/test.sh in bare systems: Debian 12 and 13 (bookworm, trixie). They are kept in
 # node_modules/.cache/systemd-sysv. Needs to be root.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 say() { printf '%s\n' "muster: $*" >&2; }
 

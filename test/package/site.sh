@@ -5,7 +5,7 @@
 # adds a second server, and a balancer that had a HAProxy before. It restarts all of them under load, and fails if a request
 # was lost. Needs to be root.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 script=test:site downloads=nodejs
 . test/package/machines.sh

@@ -11,32 +11,110 @@ const below: Record<string, readonly string[]> = {
   serf: ['memberlist', 'codec', 'base'],
   joining: ['serf', 'base'],
   handlers: ['serf', 'base'],
+  logs: ['base'],
   docker: ['base'],
-  supervisor: ['docker', 'base'],
-  ledger: [],
+  supervisor: ['docker', 'logs', 'base'],
   pool: ['codec', 'base'],
   haproxy: ['pool', 'base'],
-  import: ['haproxy', 'base'],
   acme: ['base'],
-  api: ['base'],
-  page: ['api'],
   journal: ['base'],
-  agent: [
+  import: ['haproxy', 'base'],
+  api: ['base'],
+  ledger: [],
+  dashboard: ['api'],
+  messages: ['acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
+  config: ['api', 'acme', 'haproxy', 'supervisor', 'handlers', 'joining', 'serf', 'base'],
+  cluster: [
+    'config',
+    'messages',
     'api',
+    'pool',
+    'supervisor',
+    'joining',
+    'serf',
+    'memberlist',
+    'codec',
+    'base',
+  ],
+  providers: [
+    'cluster',
+    'config',
+    'messages',
+    'api',
+    'haproxy',
+    'pool',
+    'supervisor',
+    'docker',
+    'serf',
+    'memberlist',
+    'base',
+  ],
+  drain: [
+    'providers',
+    'cluster',
+    'messages',
+    'api',
+    'journal',
+    'haproxy',
+    'pool',
+    'supervisor',
+    'serf',
+    'codec',
+    'base',
+  ],
+  deploy: ['drain', 'cluster', 'config', 'messages', 'api', 'journal', 'supervisor', 'serf', 'base'],
+  diagnostics: [
+    'drain',
+    'cluster',
+    'config',
+    'messages',
+    'api',
+    'journal',
+    'haproxy',
+    'pool',
+    'supervisor',
+    'logs',
+    'handlers',
+    'serf',
+    'codec',
+    'base',
+  ],
+  agent: [
+    'diagnostics',
+    'deploy',
+    'drain',
+    'providers',
+    'cluster',
+    'config',
+    'messages',
+    'api',
+    'journal',
     'acme',
     'haproxy',
     'pool',
-    'journal',
     'supervisor',
-    'docker',
+    'logs',
+    'handlers',
     'joining',
+    'serf',
+    'memberlist',
+    'codec',
+    'base',
+  ],
+  cli: [
+    'agent',
+    'config',
+    'messages',
+    'api',
+    'import',
+    'haproxy',
+    'logs',
     'handlers',
     'serf',
     'memberlist',
     'codec',
     'base',
   ],
-  cli: ['agent', 'api', 'import', 'haproxy', 'handlers', 'serf', 'memberlist', 'codec', 'base'],
 }
 /**
  * The folders inside each module. A folder imports only those before it. `.` stands for the files beside `index.ts`.
@@ -48,41 +126,34 @@ const order: Record<string, readonly string[]> = {
   serf: ['.', 'keys', 'core', 'snapshot', 'rpc', 'remote', 'drivers'],
   joining: ['.', 'mdns'],
   handlers: ['drivers', '.'],
+  logs: ['.', 'drivers'],
   docker: ['.', 'drivers'],
   supervisor: ['.', 'drivers'],
-  ledger: ['.', 'drivers'],
   haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
   acme: ['.', 'drivers'],
-  api: ['.', 'drivers'],
-  page: ['.', 'drivers', 'views'],
   journal: ['.', 'drivers'],
-  agent: [
-    ...['drivers', 'endpoints', 'config', 'peers', 'joining', 'sentences', 'findings', 'containers'],
-    ...[
-      'certificates',
-      'journal',
-      'draining',
-      'services',
-      'balancing',
-      'why',
-      'configuring',
-      'site',
-      'rpc',
-      '.',
-    ],
-  ],
-  cli: ['serf', 'init', '.'],
+  api: ['.', 'drivers'],
+  ledger: ['.', 'drivers'],
+  dashboard: ['.', 'drivers', 'views'],
+  config: ['drivers', '.'],
+  cluster: ['drivers', 'tags', 'peers', 'joining', '.'],
+  providers: ['.', 'gossip', 'docker'],
+  drain: ['drivers', '.'],
+  diagnostics: ['findings', 'traffic', 'why', 'report'],
+  agent: ['drivers', 'certificates', 'journal', 'services', 'balancer', 'apply', 'rpc', '.'],
+  cli: ['output', 'options', 'serf', 'host', 'client', 'init', 'commands', '.'],
 }
 /** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
 const labBelow: Record<string, readonly string[]> = {
   load: [],
   simulator: [],
-  testing: ['simulator'],
-  tier: ['load', 'testing', 'simulator'],
-  demo: ['load', 'tier'],
-  picture: ['tier'],
-  prove: ['load', 'tier'],
-  sim: ['simulator'],
+  harness: ['load'],
+  demo: ['load', 'harness'],
+  prove: ['load', 'harness'],
+  picture: ['harness'],
+  fuzz: ['simulator', 'harness'],
+  soak: ['load', 'harness'],
+  bench: ['load', 'simulator', 'harness', 'prove'],
 }
 const root = resolve(import.meta.dirname, '../..')
 const src = join(root, 'src')
@@ -118,7 +189,7 @@ const everyLocal = files
   .flatMap(name => importsOf(join(src, name)))
   .filter(found => found.target.startsWith('.'))
   .map(found => ({ ...found, to: relative(src, resolve(root, dirname(found.file), found.target)) }))
-const local = everyLocal.filter(({ to }) => !to.startsWith('../../'))
+const local = everyLocal.filter(({ to }) => !to.startsWith('../'))
 const moduleOf = (path: string) => path.replace(/^src\//, '').split('/')[0] as string
 
 test('every module has its place in the picture', () => {
@@ -139,21 +210,25 @@ test('a module imports only modules below it', () => {
 })
 
 // schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
+// config/settings.ts lists the flags. The help needs them, and must not load zod.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
-  const isEntrance = (to: string) => /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to)
-  const wrong = local.filter(({ file, to }) => moduleOf(file) !== moduleOf(to) && !isEntrance(to))
+  const isEntrance = (to: string) =>
+    /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to) || to === 'config/settings.ts'
+  const wrong = local.filter(
+    ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),
+  )
   // the agent and the commands are loaded late, one by one, so that a node loads only what it uses
   const late = wrong.filter(({ file, to }) => !(moduleOf(file) === 'cli' && moduleOf(to) === 'agent'))
   // a browser cannot load api/index.ts, so the page takes only types from there
-  const rest = late.filter(({ file, to }) => !(moduleOf(file) === 'page' && to === 'api/site.ts'))
+  const rest = late.filter(({ file, to }) => !(moduleOf(file) === 'dashboard' && to === 'api/site.ts'))
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
 test('the product loads test tools only when one of their commands is called', () => {
   const wrong = everyLocal.filter(({ file, to, isLate }) => {
-    if (!to.startsWith('../../')) return false
+    if (!to.startsWith('../')) return false
     if (file.endsWith('.test.ts')) return !/^\.\.\/(lab|test|schema)\//.test(to)
-    return !(isLate && moduleOf(file) === 'cli' && to.startsWith('../../lab/'))
+    return !(isLate && moduleOf(file) === 'cli' && to.startsWith('../lab/'))
   })
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
@@ -167,7 +242,7 @@ test('the folders of the test tools import in one direction', () => {
     .flatMap(name => importsOf(join(lab, name)))
     .filter(({ file, target }) => {
       const to = relative(lab, resolve(root, dirname(file), target))
-      if (!target.startsWith('.') || to.startsWith('../../')) return false
+      if (!target.startsWith('.') || to.startsWith('../')) return false
       const [from, folder] = [
         relative(lab, join(root, file)).split('/')[0] as string,
         to.split('/')[0] as string,
@@ -208,9 +283,10 @@ const worldModules = /^node:(fs|net|dgram|child_process|http|https|dns|os|tls)/
 
 test('the world is touched in drivers, base and cli only', () => {
   const simulator = readdirSync(join(root, 'lab/simulator'), { recursive: true, encoding: 'utf8' })
-  const outside = [...files, ...simulator.map(name => `../../lab/simulator/${name}`)].filter(
-    name => /\.tsx?$/.test(name) && !/^(base|cli)\/|\/drivers\/|\.test\.ts$/.test(name),
-  )
+  const outside = [
+    ...files,
+    ...simulator.filter(name => !name.startsWith('command/')).map(name => `../lab/simulator/${name}`),
+  ].filter(name => /\.tsx?$/.test(name) && !/^(base|cli)\/|\/drivers\/|\.test\.ts$/.test(name))
   const modules = outside
     .flatMap(name => importsOf(join(src, name)))
     .filter(({ target }) => worldModules.test(target))

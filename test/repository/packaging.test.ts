@@ -21,7 +21,7 @@ test("a shell can read the package's scripts", () => {
 })
 
 test('the unit restricts its processes, and takes no message of a service', () => {
-  const unit = resolve(PACKAGING, '../../examples/service-managers/muster.service')
+  const unit = resolve(PACKAGING, '../examples/service-managers/muster.service')
   // The threshold is ten times the exposure. A unit without restrictions has 9.8.
   execFileSync(part('systemd-analyze'), ['security', '--offline=true', '--threshold=70', unit])
   expect(readFileSync(unit, 'utf8')).toMatch(/^NotifyAccess=main$/m)

@@ -7,7 +7,7 @@
 # in it is run but HAProxy, on the libraries there: files, addresses and processes are the host's. Needs to be root
 # while a root is missing. Exit code 0: every suite passed its tests, with lost = 0 and doubled = 0.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 say() { printf '%s\n' "muster: $*" >&2; }
 

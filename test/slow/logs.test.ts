@@ -1,7 +1,7 @@
 /** `muster logs -f --everywhere` over three hosts, while a service, an agent and a cable break. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import type { HostLine } from '../../src/cli/output/log-source.ts'
+import type { HostLine } from '../../src/cli/client/log-source.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
 import { eventually } from '../../lab/harness/parts.ts'
 import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'

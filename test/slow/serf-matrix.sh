@@ -6,7 +6,7 @@
 # after `--`; serf-cli.test.ts is not among them: its recorded outputs are those of 0.9.4. The root of a release is made by
 # debian-root.sh. Exit code 0: every suite passed its tests.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 say() { printf '%s\n' "muster: $*" >&2; }
 
@@ -23,7 +23,7 @@ while [ $# -gt 0 ]; do
     *) suites="$suites $1" && shift ;;
   esac
 done
-[ $# -gt 0 ] || set -- test/*-interop.test.ts test/interop/better-than-serf.test.ts test/interop/engines.test.ts
+[ $# -gt 0 ] || set -- test/interop/*-interop.test.ts test/interop/better-than-serf.test.ts test/interop/engines.test.ts
 
 summary=
 path=$PATH

@@ -4,7 +4,7 @@
 # Builds an earlier version of the agent from git in a temporary directory, and runs the tests that replace agents of that
 # version by agents of this one, and back. OLD_COMMIT names that version. Until there is a tag, the default is HEAD.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 commit=${OLD_COMMIT:-HEAD}
 old=$(mktemp -d)

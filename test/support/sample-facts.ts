@@ -3,7 +3,12 @@
  * lb-1 gives the answer.
  */
 import type { DrainReport, HistoryRecord, WhySeverity } from '../../src/api/index.ts'
-import type { Facts, MemberFacts, ServerFacts, ServiceFacts } from '../../src/diagnostics/findings/facts.ts'
+import type {
+  Facts,
+  MemberFacts,
+  ServerFacts,
+  ServiceFacts,
+} from '../../src/diagnostics/findings/facts.ts'
 import {
   CHECKS,
   type Code,

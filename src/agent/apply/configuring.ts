@@ -11,11 +11,14 @@ import type { Order, Preview, Receipt } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Balancing, SettingsWithTemplate } from '../balancer/balancing.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
-import { settingChanges } from '../../config/changes.ts'
-import { type AgentConfig, ConfigError, withoutDefaults } from '../../config/index.ts'
-import type { NodeTags } from '../../cluster/tags/node-tags.ts'
-import { type BalancerProblem, toBalancerProblem, type Warning } from '../../messages/codes.ts'
-import { reasonFields } from '../../messages/to-sentence.ts'
+import { type AgentConfig, ConfigError, settingChanges, withoutDefaults } from '../../config/index.ts'
+import type { NodeTags } from '../../cluster/index.ts'
+import {
+  type BalancerProblem,
+  reasonFields,
+  toBalancerProblem,
+  type Warning,
+} from '../../messages/index.ts'
 import { type EventHandlers, parseHandler } from '../../handlers/index.ts'
 import type { HostServices } from '../services/services.ts'
 import type { Generation, Generations } from './generations.ts'

@@ -1,5 +1,5 @@
 import type { AgentConfig } from '../../config/index.ts'
-import type { Warning } from '../../messages/codes.ts'
+import type { Warning } from '../../messages/index.ts'
 
 type Tags = Readonly<Record<string, string>>
 

@@ -29,24 +29,27 @@ import { type Engine, isMemberEvent, type Serf, type SerfEvent } from '../../ser
 import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
-import { BalancerDrains, type BalancerForDrains } from '../../drain/balancer-drains.ts'
-import { DrainsFile } from '../../drain/drivers/drains-file.ts'
-import { mayHaveServers } from '../../cluster/tags/endpoints.ts'
-import { livenessOf, ServerView } from '../../providers/gossip/servers.ts'
-import { type Admission, admit, claimKey, isAdmitted } from '../../providers/docker/admission.ts'
-import type { Discovery } from '../../providers/docker/discovery.ts'
-import { SITE_PREFIX } from '../../providers/docker/reading.ts'
-import type { Claim, Sites } from '../../providers/docker/sites.ts'
+import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
+import { mayHaveServers } from '../../cluster/index.ts'
+import {
+  type Admission,
+  admit,
+  type Claim,
+  claimKey,
+  type Discovery,
+  findRefusedSites,
+  isAdmitted,
+  livenessOf,
+  MemberPings,
+  ServerView,
+  SITE_PREFIX,
+  type Sites,
+} from '../../providers/index.ts'
 import { copyAccessLog } from './copy-access-log.ts'
-import { MemberPings } from '../../providers/gossip/member-pings.ts'
-import { findRefusedSites } from '../../providers/docker/refused-sites.ts'
-import { EarlyEndReader } from '../../diagnostics/traffic/early-ends.ts'
-import { TrafficMeter } from '../../diagnostics/traffic/traffic-meter.ts'
-import { TrafficCounts } from '../../diagnostics/traffic/traffic-counts.ts'
+import { EarlyEndReader, TrafficCounts, TrafficMeter } from '../../diagnostics/index.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
-import { ACCESS_LOG } from '../services/logs.ts'
-import type { GuestRefusal } from '../../messages/codes.ts'
-import { toSentence, logWithSentences } from '../../messages/to-sentence.ts'
+import { ACCESS_LOG } from '../../logs/index.ts'
+import { type GuestRefusal, logWithSentences, toSentence } from '../../messages/index.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
   /** Undefined without the setting `docker.discover`. */

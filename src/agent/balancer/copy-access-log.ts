@@ -1,8 +1,8 @@
 import type { LogLineReport, LogPage } from '../../api/index.ts'
 import { type Clock, type Log, messageOf, readRegularFile, sleep } from '../../base/index.ts'
 import type { BalancerSettings } from '../../config/index.ts'
-import { appendToFile, savePosition, sendToSyslog } from '../../logs/drivers/access-log-copy.ts'
-import { ACCESS_LOG, type LogSources, readLogPage } from '../services/logs.ts'
+import { ACCESS_LOG, appendToFile, savePosition, sendToSyslog } from '../../logs/index.ts'
+import { type LogSources, readLogPage } from '../services/logs.ts'
 
 interface CopyDeps extends LogSources {
   readonly clock: Clock

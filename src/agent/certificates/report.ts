@@ -4,9 +4,8 @@ import type { CertificateReport } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
 import type { Balancer } from '../../haproxy/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { otherBalancers } from '../../cluster/tags/balancers.ts'
-import type { CertificateMessage, Warning } from '../../messages/codes.ts'
-import { reasonFields } from '../../messages/to-sentence.ts'
+import { otherBalancers } from '../../cluster/index.ts'
+import { type CertificateMessage, reasonFields, type Warning } from '../../messages/index.ts'
 
 interface ReportDeps {
   readonly clock: Clock

@@ -7,9 +7,7 @@ import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { otherBalancers } from '../../cluster/tags/balancers.ts'
-import { joinEarly } from '../../cluster/joining/start-joining.ts'
-import type { Peers } from '../../cluster/peers/peers.ts'
+import { joinEarly, otherBalancers, type Peers } from '../../cluster/index.ts'
 
 interface CertificatesDeps extends Deps {
   readonly serf: Engine

@@ -21,7 +21,7 @@ import type { GuardChange, Reason } from '../../pool/index.ts'
 import type { BalancerStatus, CheckChange, ServerStatus } from '../../haproxy/index.ts'
 import { type Engine, isMemberEvent, type SerfEvent, type SerfMember } from '../../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
-import { reasonFields, toSentence } from '../../messages/to-sentence.ts'
+import { reasonFields, toSentence } from '../../messages/index.ts'
 
 interface WriterDeps {
   readonly clock: Clock

@@ -18,8 +18,8 @@ import {
   startRpcServer,
 } from '../../serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { NodeTags } from '../../cluster/tags/node-tags.ts'
-import type { Warning } from '../../messages/codes.ts'
+import type { NodeTags } from '../../cluster/index.ts'
+import type { Warning } from '../../messages/index.ts'
 import { runtimeFacts } from './drivers/runtime-facts.ts'
 
 /** Serf's command `monitor` shows the `lines`. */

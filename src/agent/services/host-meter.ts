@@ -1,7 +1,7 @@
 import type { HostReport } from '../../api/index.ts'
 import { type Clock, groupBy, sleep } from '../../base/index.ts'
 import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
-import type { Discovery } from '../../providers/docker/discovery.ts'
+import type { Discovery } from '../../providers/index.ts'
 import {
   directoryOf,
   memoryBytesOf,

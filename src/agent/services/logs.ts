@@ -2,9 +2,7 @@ import { type LogLineReport, type LogPage, type LogQuery, NotFoundError } from '
 import { type Clock, sleep } from '../../base/index.ts'
 import type { AccessRecord, Balancer } from '../../haproxy/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
-
-/** The log with HAProxy's standard output. No service can have this name. */
-export const ACCESS_LOG = 'access'
+import { ACCESS_LOG } from '../../logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor

@@ -12,15 +12,10 @@ import {
   type Supervisor,
 } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { LeavingServices } from '../../drain/leaving-services.ts'
-import { assertMayReject } from '../../drain/reject.ts'
-import { balancersIn } from '../../cluster/tags/balancers.ts'
-import { assertTagsFit, type NodeTags } from '../../cluster/tags/node-tags.ts'
-import type { Warning } from '../../messages/codes.ts'
-import { toSentence, logWithSentences } from '../../messages/to-sentence.ts'
-import { untilStarted } from '../../cluster/joining/start-joining.ts'
-import { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
-import { rolloutOf } from '../../deploy/rollout.ts'
+import { assertMayReject, LeavingServices } from '../../drain/index.ts'
+import { assertTagsFit, balancersIn, type NodeTags, untilStarted } from '../../cluster/index.ts'
+import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
+import { envFileChanges, rolloutOf, withCurrentEnvFiles } from '../../deploy/index.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {

@@ -1,7 +1,7 @@
 import { AgentUnreachableError, apiRequest, NotFoundError } from '../../api/index.ts'
 import { sleep, systemClock } from '../../base/index.ts'
-import type { LogPrinter } from '../output/log-printer.ts'
-import type { LogSource } from '../output/log-source.ts'
+import type { LogPrinter } from './log-printer.ts'
+import type { LogSource } from './log-source.ts'
 import { printMessage } from '../output/output.ts'
 import { printableLines } from '../output/table.ts'
 

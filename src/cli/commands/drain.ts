@@ -3,7 +3,12 @@ import { parseDuration } from '../../base/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../api/index.ts'
 import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
-import { type DrainOutcome, drainExitCode, drainRemainsText, waitForDrain } from '../client/drain-wait.ts'
+import {
+  type DrainOutcome,
+  drainExitCode,
+  drainRemainsText,
+  waitForDrain,
+} from '../client/drain-wait.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, print, printJson, report, printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'

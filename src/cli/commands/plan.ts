@@ -1,9 +1,21 @@
 /** The commands `plan`, `apply` and `rollback`. */
-import { type ApplyReport, apiRequest, type GenerationReport, type PlanReport } from '../../api/index.ts'
+import {
+  type ApplyReport,
+  apiRequest,
+  type GenerationReport,
+  type PlanReport,
+} from '../../api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, interruptSignal, print, printJson, printMessage, usesColour } from '../output/output.ts'
+import {
+  formatOf,
+  interruptSignal,
+  print,
+  printJson,
+  printMessage,
+  usesColour,
+} from '../output/output.ts'
 import { printReleaseLeftOut, runRelease } from './release.ts'
 import { waitAndReport } from './restart.ts'
 import { formatTable, printable, printableLines } from '../output/table.ts'

@@ -1,7 +1,7 @@
 import { existsSync, renameSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { loadConfig } from '../../config/index.ts'
-import { fillTemplate } from '../../messages/to-sentence.ts'
+import { fillTemplate } from '../../messages/index.ts'
 import { AgentUnreachableError, apiRequest } from '../../api/index.ts'
 import { makeDirectory, MusterError, writeFileAtomic } from '../../base/index.ts'
 import { newKey } from '../serf/keygen.ts'

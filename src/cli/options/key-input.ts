@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers'
-import { systemWorld } from '../../config/drivers/world.ts'
+import { systemWorld } from '../../config/index.ts'
 import { messageOf } from '../../base/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 

@@ -1,19 +1,11 @@
 import type { Deps, Scope } from '../../base/index.ts'
-import type { AgentConfig } from '../../config/index.ts'
-import { watchAddress } from '../../config/drivers/own-address.ts'
+import { type AgentConfig, watchAddress } from '../../config/index.ts'
+import type { AddressWarning } from '../../messages/index.ts'
 
 interface FollowDeps extends Omit<Deps, 'random'> {
   readonly readConfig: () => AgentConfig
   /** Starts the agent anew. Services and HAProxy keep running. */
   readonly restart: () => void
-}
-
-/** A setting has an address that this host has lost. */
-export interface AddressWarning {
-  readonly code: 'address-gone'
-  readonly place: string
-  readonly ip: string
-  readonly present: string
 }
 
 /**

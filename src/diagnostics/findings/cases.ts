@@ -1,8 +1,7 @@
 /** Groups facts into cases. A finding and its sentence are about one case. */
 import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
 import { type GuardReport, memberOf, toNamedServer } from '../../pool/index.ts'
-import type { Warning } from '../../messages/codes.ts'
-import type { Code } from '../../messages/table.ts'
+import type { Code, Warning } from '../../messages/index.ts'
 import type { DrainFacts, Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
 
 export interface Finding {

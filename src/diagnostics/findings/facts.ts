@@ -20,8 +20,8 @@ import {
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
 import type { GuardReport, Reason } from '../../pool/index.ts'
 import type { ServiceReason } from '../../supervisor/index.ts'
-import type { Endpoint } from '../../cluster/tags/endpoints.ts'
-import type { BalancerProblem, Warning } from '../../messages/codes.ts'
+import type { Endpoint } from '../../cluster/index.ts'
+import type { BalancerProblem, Warning } from '../../messages/index.ts'
 
 /** Some texts are cut to this length, because an answer has at most 1024 bytes. */
 const SHORT_MAX = 64

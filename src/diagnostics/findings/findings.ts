@@ -2,8 +2,7 @@
  * Turns facts into findings: problems, states that an operator wanted, and good states. `why`,
  * `doctor` and the warnings of `status` show them. The most important one comes first.
  */
-import { isCertificateMessage, isGuestRefusal, type Warning } from '../../messages/codes.ts'
-import type { Code } from '../../messages/table.ts'
+import { type Code, isCertificateMessage, isGuestRefusal, type Warning } from '../../messages/index.ts'
 import { type Case, type Finding, makeCases, poolsOf } from './cases.ts'
 import type { Facts, PoolFacts } from './facts.ts'
 import {

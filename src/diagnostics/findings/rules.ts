@@ -2,11 +2,12 @@
 import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
 import {
   type BalancerProblem,
+  type CheckCode,
+  type Code,
   isCertificateMessage,
   isGuestRefusal,
   type Warning,
-} from '../../messages/codes.ts'
-import type { CheckCode, Code } from '../../messages/table.ts'
+} from '../../messages/index.ts'
 import { type Case, isAbout, lastRemoval } from './cases.ts'
 import type { MemberFacts, ServerFacts } from './facts.ts'
 

@@ -1,8 +1,13 @@
 /** Makes the sentence for a finding. */
 import { formatAge } from '../../base/index.ts'
-import type { CodedMessage } from '../../messages/codes.ts'
-import { CHECKS, FINDINGS } from '../../messages/table.ts'
-import { fillTemplate, toSentence, valueAt } from '../../messages/to-sentence.ts'
+import {
+  CHECKS,
+  type CodedMessage,
+  fillTemplate,
+  FINDINGS,
+  toSentence,
+  valueAt,
+} from '../../messages/index.ts'
 import { type Case, type Finding, lastRemoval, poolsOf } from './cases.ts'
 import {
   unreadyPool,

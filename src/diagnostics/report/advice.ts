@@ -2,8 +2,7 @@
 import type { SiteStep } from '../../api/index.ts'
 import type { Finding } from '../findings/cases.ts'
 import { fieldOf, sentenceOf } from '../findings/sentence.ts'
-import type { Code, Sentence } from '../../messages/table.ts'
-import { fillTemplate } from '../../messages/to-sentence.ts'
+import { type Code, fillTemplate, type Sentence } from '../../messages/index.ts'
 
 const ENDED = [
   'The last error of {name}: {service.errorLine|quoted}',

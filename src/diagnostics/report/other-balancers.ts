@@ -13,7 +13,7 @@ import {
   text,
 } from '../../codec/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { answerQuery, askBalancers, balancersIn, otherBalancers } from '../../cluster/tags/balancers.ts'
+import { answerQuery, askBalancers, balancersIn, otherBalancers } from '../../cluster/index.ts'
 import { RECENT_MS } from '../findings/rules.ts'
 import { type BalancerHarm, EFFECTS, HARMS } from './harm.ts'
 import { type NamedHarm, verdictOf } from './verdict.ts'

@@ -6,9 +6,7 @@ import { type Case, type Finding, makeCases, poolsOf } from '../findings/cases.t
 import type { DrainFacts, Facts } from '../findings/facts.ts'
 import { caseFindings } from '../findings/findings.ts'
 import { sentenceOf } from '../findings/sentence.ts'
-import type { CertificateMessage } from '../../messages/codes.ts'
-import type { Code } from '../../messages/table.ts'
-import { joinNames } from '../../messages/to-sentence.ts'
+import { type CertificateMessage, type Code, joinNames } from '../../messages/index.ts'
 import type { HarmMessage } from './other-balancers.ts'
 import { byName, isStarting, noteOf, type Trouble } from './troubles.ts'
 

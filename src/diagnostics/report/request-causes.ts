@@ -2,7 +2,7 @@ import { groupBy } from '../../base/index.ts'
 import type { AccessRecord } from '../../haproxy/index.ts'
 import { isAbandoned } from '../traffic/early-ends.ts'
 import { RECENT_MS } from '../findings/rules.ts'
-import type { RequestCause } from '../../messages/codes.ts'
+import type { RequestCause } from '../../messages/index.ts'
 
 const KEPT_MAX = 200
 /** Visitors choose the paths. So a sentence has only their beginning, and nothing that a shell would run. */

@@ -19,15 +19,14 @@ import {
 } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
-import type { Balancing } from '../../agent/balancer/balancing.ts'
 import type { Reading } from '../traffic/traffic-meter.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import type { Finding } from '../findings/cases.ts'
 import type { Facts } from '../findings/facts.ts'
 import { findingsOf } from '../findings/findings.ts'
-import type { Warning } from '../../messages/codes.ts'
+import type { Warning } from '../../messages/index.ts'
 import { collectFacts } from '../why/collect.ts'
-import type { Sources } from '../why/sources.ts'
+import type { BalancerSource, Sources } from '../why/sources.ts'
 import { causeOf, nextStepOf } from './advice.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
 import { type BalancerHarm, HarmTracker, NO_HARM, rankOf } from './harm.ts'
@@ -40,7 +39,7 @@ import { verdictOf } from './verdict.ts'
 
 export interface SiteDeps {
   readonly sources: Sources
-  readonly balancing: Balancing
+  readonly balancing: BalancerSource
   readonly supervisor: Supervisor
   readonly journal: Journal
   /** The configuration in force. */

@@ -2,7 +2,7 @@ import { sumOf } from '../../base/index.ts'
 import type { NotableVisitors } from '../../haproxy/index.ts'
 import { isAbandoned } from '../traffic/early-ends.ts'
 import { RECENT_READINGS, type Reading } from '../traffic/traffic-meter.ts'
-import type { Warning } from '../../messages/codes.ts'
+import type { Warning } from '../../messages/index.ts'
 import { RequestCauses } from './request-causes.ts'
 
 /** From this share of failed requests in the last 10 s, the harm is `users`. */

@@ -1,7 +1,6 @@
 /** Turns findings into the few words of a headline, such as `web-2 keeps crashing`. */
 import type { Finding } from '../findings/cases.ts'
-import type { Code } from '../../messages/table.ts'
-import { joinNames } from '../../messages/to-sentence.ts'
+import { type Code, joinNames } from '../../messages/index.ts'
 import { isOwnCertificate } from './advice.ts'
 
 /** The forms of each verb: for one and for several subjects, then the same in the past. */

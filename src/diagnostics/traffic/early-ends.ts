@@ -1,6 +1,6 @@
 import type { AccessRecord, Balancer } from '../../haproxy/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
-import { ACCESS_LOG } from '../../agent/services/logs.ts'
+import { ACCESS_LOG } from '../../logs/index.ts'
 
 /** A client that leaves sooner has not given up. It has clicked on another link, for example. */
 const PATIENCE_MS = 1_000

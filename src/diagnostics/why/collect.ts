@@ -5,8 +5,7 @@ import type { ServerStatus } from '../../haproxy/index.ts'
 import type { JournalQuery } from '../../journal/index.ts'
 import { appliesTo, memberOf, operatorOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { balancersIn, otherBalancers } from '../../cluster/tags/balancers.ts'
-import { isHostLocal, readEndpoints } from '../../cluster/tags/endpoints.ts'
+import { balancersIn, isHostLocal, otherBalancers, readEndpoints } from '../../cluster/index.ts'
 import type {
   AgentFacts,
   BalancerFacts,
@@ -15,7 +14,7 @@ import type {
   MemberFacts,
   ClusterFacts,
 } from '../findings/facts.ts'
-import { toBalancerProblem } from '../../messages/codes.ts'
+import { toBalancerProblem } from '../../messages/index.ts'
 import { localFacts } from './local-facts.ts'
 import { ASK_ALL_MAX, canBeAsked } from './other-agents.ts'
 import { askAgents, EVERYTHING } from './query.ts'

@@ -10,7 +10,7 @@ import type {
   ServerFacts,
   ServiceFacts,
 } from '../findings/facts.ts'
-import { toOneLine, toSentence } from '../../messages/to-sentence.ts'
+import { toOneLine, toSentence } from '../../messages/index.ts'
 
 /** A longer list of servers, services or members shows only those with a problem. */
 const SHOW_ALL_MAX = 4

@@ -12,7 +12,7 @@ import type { ServerStatistics, PoolSettings, ServerStatus } from '../../haproxy
 import { checkReadiness, readinessOf, type ServiceStatus } from '../../supervisor/index.ts'
 import type { AgentFacts, ProbeFacts, PoolFacts, ServerFacts, ServiceFacts } from '../findings/facts.ts'
 import { RECENT_MS } from '../findings/rules.ts'
-import { toSentence } from '../../messages/to-sentence.ts'
+import { toSentence } from '../../messages/index.ts'
 import type { Sources } from './sources.ts'
 import { matchesServer } from './subject.ts'
 

@@ -1,6 +1,6 @@
 /** Asks other agents for facts by the Serf query `muster-why`, and answers the same query. */
 import { deferred, messageOf } from '../../base/index.ts'
-import { answerQuery } from '../../cluster/tags/balancers.ts'
+import { answerQuery } from '../../cluster/index.ts'
 import type { AgentFacts } from '../findings/facts.ts'
 import { localFacts } from './local-facts.ts'
 import { decodeWhyAnswer, decodeWhyRequest, encodeWhyAnswer, encodeWhyRequest } from './messages.ts'

@@ -88,6 +88,7 @@ function sources(...others: SerfMember[]): Sources {
       status: () => STATUS,
       settings: () => ({ pools: [] }) as never,
       statisticsSinceStart: async () => [],
+      balancer: {} as never,
       traffic: { lastRequestsOf: () => undefined } as never,
       drains: { active: () => [] } as never,
     },

@@ -3,9 +3,22 @@ import type { Clock, Log } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
-import type { Balancing } from '../../agent/balancer/balancing.ts'
-import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/codes.ts'
+import type { BalancerSettings } from '../../config/index.ts'
+import type { BalancerDrains } from '../../drain/index.ts'
+import type { Balancer, BalancerStatus, ServerStatistics } from '../../haproxy/index.ts'
+import type { TrafficMeter } from '../traffic/traffic-meter.ts'
+import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/index.ts'
 import type { OtherAgents } from './other-agents.ts'
+
+/** The facts that the balancer of this node provides. */
+export interface BalancerSource {
+  readonly balancer: Pick<Balancer, 'countWaiting' | 'onReceipt'>
+  readonly traffic: TrafficMeter
+  readonly drains: BalancerDrains
+  status(): BalancerStatus
+  settings(): BalancerSettings
+  statisticsSinceStart(): Promise<readonly ServerStatistics[]>
+}
 
 /** The parts of this agent that provide facts. */
 export interface Sources {
@@ -20,9 +33,7 @@ export interface Sources {
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>
   /** Undefined if this node is not a balancer. */
-  readonly balancer:
-    | Pick<Balancing, 'status' | 'settings' | 'statisticsSinceStart' | 'traffic' | 'drains'>
-    | undefined
+  readonly balancer: BalancerSource | undefined
   /** Returns the error in the configuration files that prevents applying them, if any. */
   readonly fileProblem: () => Promise<BalancerProblem | undefined>
   /** Reads the configuration files, and warns if they have other keys than this agent. */

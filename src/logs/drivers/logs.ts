@@ -4,6 +4,9 @@ import { hasCode } from '../../base/index.ts'
 import { type LogLine, LogReader } from './log-reader.ts'
 import { deleteLog } from './log-tail.ts'
 
+/** The log with HAProxy's standard output. No service can have this name. */
+export const ACCESS_LOG = 'access'
+
 export interface LogQuery {
   readonly isWanted: (service: string) => boolean
   /** Chooses lines by their text. Default: all. */

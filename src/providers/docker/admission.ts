@@ -3,7 +3,7 @@ import { groupBy } from '../../base/index.ts'
 import { balancer } from '../../haproxy/config/schema.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from '../../haproxy/index.ts'
 import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
-import type { GuestRefusal } from '../../messages/codes.ts'
+import type { GuestRefusal } from '../../messages/index.ts'
 import { SITE_PREFIX } from './reading.ts'
 import { type Claim, ROUTES_MAX, siteKey } from './sites.ts'
 

@@ -3,10 +3,8 @@ import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../b
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { Discovery } from './discovery.ts'
 import { type Sites, sitesTag } from './sites.ts'
-import { otherBalancers } from '../../cluster/tags/balancers.ts'
-import { SITES_TAG } from '../../cluster/tags/node-tags.ts'
-import type { Warning } from '../../messages/codes.ts'
-import type { Configuring } from '../../agent/apply/configuring.ts'
+import { otherBalancers, SITES_TAG } from '../../cluster/index.ts'
+import type { Warning } from '../../messages/index.ts'
 
 /** HAProxy or another agent may be restarting. */
 const RETRY_MS = 5_000
@@ -18,7 +16,7 @@ interface FollowDeps {
   readonly log: Log
   readonly serf: Pick<Engine, 'local' | 'members' | 'onChange'>
   readonly containers: Discovery | undefined
-  readonly configuring: Pick<Configuring, 'applyAgain'>
+  readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
   /** Undefined without a ring key. */
   readonly askNode: ApiBackend['askNode'] | undefined
 }

@@ -9,8 +9,8 @@ import {
 import type { PingResult } from '../../memberlist/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { CONTAINER_TAG } from '../../cluster/tags/node-tags.ts'
-import type { GuestRefusal } from '../../messages/codes.ts'
+import { CONTAINER_TAG } from '../../cluster/index.ts'
+import type { GuestRefusal } from '../../messages/index.ts'
 
 /** The pause between two pings. It grows with the silence: after 100 s it is the maximum. */
 const PAUSE_MS_MIN = 250

@@ -2,7 +2,7 @@ import type { NamedServer, WantedServer } from '../../pool/index.ts'
 import type { Log } from '../../base/index.ts'
 import type { BalancerSettings } from '../../haproxy/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { type Endpoint, isHostLocal, readEndpoints } from '../../cluster/tags/endpoints.ts'
+import { type Endpoint, isHostLocal, readEndpoints } from '../../cluster/index.ts'
 
 const WITHDRAWN_PER_MEMBER_MAX = 64
 /** Maximum number of invalid tags that are logged. */

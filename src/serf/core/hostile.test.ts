@@ -18,7 +18,9 @@ import { Snapshot } from '../snapshot/snapshot.ts'
 import { encodeTags } from '../tags.ts'
 
 const recorded = <T>(name: string) =>
-  JSON.parse(readFileSync(new URL(`../../../test/fixtures/vectors/${name}.json`, import.meta.url), 'utf8')) as T
+  JSON.parse(
+    readFileSync(new URL(`../../../test/fixtures/vectors/${name}.json`, import.meta.url), 'utf8'),
+  ) as T
 const vectors = recorded<{ name: string; hex: string }[]>('serf').map(({ name, hex }) => ({
   name,
   bytes: Buffer.from(hex, 'hex'),

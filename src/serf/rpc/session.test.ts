@@ -28,7 +28,9 @@ interface Recording {
   readonly lines: readonly Line[]
 }
 const recordings = (
-  JSON.parse(readFileSync(new URL('../../../test/fixtures/vectors/serf-rpc.json', import.meta.url), 'utf8')) as {
+  JSON.parse(
+    readFileSync(new URL('../../../test/fixtures/vectors/serf-rpc.json', import.meta.url), 'utf8'),
+  ) as {
     sessions: Recording[]
   }
 ).sessions

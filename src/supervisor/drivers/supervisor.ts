@@ -26,12 +26,12 @@ import { ContainerRuntime } from './container/container-runtime.ts'
 import type { ServicePaths } from './process/launch.ts'
 import {
   deleteOldLogs,
+  logNames,
   type LogPage,
   type LogQuery,
-  logNames,
   readLogs,
   serviceOf,
-} from '../../logs/drivers/logs.ts'
+} from '../../logs/index.ts'
 import { pathsOf, ProcessRuntime, recordedKeys } from './process/process-runtime.ts'
 import { isContainerRunning } from './process/record.ts'
 import { ReleaseRun } from './release-run.ts'

@@ -3,7 +3,13 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import type { Figures, HostReport, SiteEvent, SiteReport, TrafficSample } from '../../../src/api/index.ts'
+import type {
+  Figures,
+  HostReport,
+  SiteEvent,
+  SiteReport,
+  TrafficSample,
+} from '../../../src/api/index.ts'
 import { BAD_TEXT, NOW_MS, SITES } from './sites.ts'
 
 const PAGE = new URL('../../../dist/page.html.br', import.meta.url)

@@ -22,7 +22,7 @@ import type { ServiceReason } from '../../reason.ts'
 import type { FoundInstance, Instance, RecordedState, Runtime, RuntimeEvents } from '../../runtime.ts'
 import type { ServiceSpec } from '../../spec.ts'
 import type { ServicePaths } from '../process/launch.ts'
-import { LogTail } from '../../../logs/drivers/log-tail.ts'
+import { LogTail } from '../../../logs/index.ts'
 import {
   outdatedSpecOf,
   parseRecord,

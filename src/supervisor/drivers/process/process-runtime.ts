@@ -23,7 +23,7 @@ import type { Owner, ServiceSpec } from '../../spec.ts'
 import { DeathWatch } from './death-watch.ts'
 import { runFinish } from './finish.ts'
 import { launch, type ServicePaths, stdoutPath } from './launch.ts'
-import { LogTail } from '../../../logs/drivers/log-tail.ts'
+import { LogTail } from '../../../logs/index.ts'
 import { outdatedSpecOf, type ProcessRecord, RecordFile, recordOf } from './record.ts'
 
 /** FIFOs get the same limit as the unix sockets, which are in the same directory. */

@@ -1,8 +1,8 @@
 import { systemClock, type Timer } from '../../base/index.ts'
 import { formatTime } from '../options/history-time.ts'
 import type { HostLine } from './log-source.ts'
-import { print } from './output.ts'
-import { printableLines } from './table.ts'
+import { print } from '../output/output.ts'
+import { printableLines } from '../output/table.ts'
 
 /** Prints the lines of several hosts in the order of their times, although some arrive late. */
 export class LogPrinter {

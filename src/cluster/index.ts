@@ -1,0 +1,13 @@
+/**
+ * cluster: this node's place in the ring. It starts gossip, joins, writes and reads tags, and asks
+ * other agents. No other module knows how a tag is written.
+ */
+export { TagsFile } from './drivers/tags-file.ts'
+export { keyWarnings, startEngine } from './engine.ts'
+export { followAddress } from './joining/follow-address.ts'
+export { pingBalancers } from './joining/ping-balancers.ts'
+export { joinEarly, startJoining, untilStarted } from './joining/start-joining.ts'
+export { type Peers, startPeers } from './peers/peers.ts'
+export { answerQuery, askBalancers, balancersIn, isOwnQuery, otherBalancers } from './tags/balancers.ts'
+export { type Endpoint, isHostLocal, mayHaveServers, poolTag, readEndpoints } from './tags/endpoints.ts'
+export { assertTagsFit, CONTAINER_TAG, NodeTags, SITES_TAG } from './tags/node-tags.ts'
