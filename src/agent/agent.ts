@@ -110,7 +110,7 @@ export class Agent {
   }
 
   /**
-   * Ends without leaving the cluster. The next agent on this host adopts services and HAProxy.
+   * Ends without leaving the ring. The next agent on this host adopts services and HAProxy.
    * @param options.restartServices the next agent also restarts the services, one by one
    */
   handover({ restartServices = false } = {}): Promise<void> {
@@ -161,7 +161,7 @@ export class Agent {
     balancing?.drains.stopTurns()
     await services.stopAll({ drain: leave, forceStop: signal, drainMsMax })
     const logFailure = (failure: unknown) =>
-      log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; the agent stops anyway')
+      log.warn({ reason: messageOf(failure) }, 'cannot leave the ring; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
     this.#parts.endReports('stop')
     await Promise.race([balancing?.balancer.stop({ keepHaproxy: false }), aborted(signal)])

@@ -286,7 +286,7 @@ export interface ApiBackend {
   /** @throws RefusedError if a pool needs this node's servers or has no other balancer */
   assertMayLeave(request: Pick<DrainRequest, 'force' | 'reason'>): Promise<void>
   /**
-   * Ends the agent without leaving the cluster. Services and HAProxy keep running. Resolves
+   * Ends the agent without leaving the ring. Services and HAProxy keep running. Resolves
    * before the agent has ended, so that the answer can still be sent.
    */
   handover(): Promise<void>

@@ -154,7 +154,7 @@ export const API_COMMANDS: readonly AgentCommand[] = [
   {
     usage: 'handover',
     description:
-      'end the agent for an upgrade, without leaving the cluster; services and HAProxy keep running',
+      'end the agent for an upgrade, without leaving the ring; services and HAProxy keep running',
     options: [],
     examples: ['muster handover && muster agent'],
     connection: 'api',

@@ -7,7 +7,7 @@ const FORMAT = option('--format <FORMAT>', "the same as -o; Serf's name for it")
 export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
   {
     usage: 'members',
-    description: 'list the members of the cluster',
+    description: 'list the members of the ring',
     options: [
       option('--name <RE>', 'only members whose name matches this regular expression'),
       option('--status <RE>', 'only members with a matching status: alive, leaving, left, failed'),
@@ -23,7 +23,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
   },
   {
     usage: 'join <address...>',
-    description: 'make the agent join a cluster, through any of its members',
+    description: 'make the agent join a ring, through any of its members',
     options: [option('--replay', 'also receive old user events')],
     examples: ['muster join 10.0.0.2 10.0.0.3:7946'],
     connection: 'rpc',
@@ -31,7 +31,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
   },
   {
     usage: 'leave',
-    description: 'drain the services, leave the cluster, and end the agent',
+    description: 'drain the services, leave the ring, and end the agent',
     options: [
       option('--force', 'leave even if too few servers remain; needs --reason'),
       option('--reason <TEXT>', 'the reason, for the journal'),
@@ -82,7 +82,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
   },
   {
     usage: 'monitor',
-    description: "print the agent's log and the cluster's events until Ctrl-C",
+    description: "print the agent's log and the ring's events until Ctrl-C",
     options: [
       option('--log-level <LEVEL>', 'trace, debug, info, warn or err (default: info)'),
       // Each event has a number, its index. This option reads events from the HTTP API.
@@ -105,7 +105,7 @@ export const CLUSTER_COMMANDS: readonly AgentCommand[] = [
   },
   {
     usage: 'keys',
-    description: 'list or change the encryption keys of the cluster',
+    description: 'list or change the encryption keys of the ring',
     options: [
       option('--list', 'list the keys, and how many nodes have each of them'),
       option('--rotate', 'give all nodes a new key, which they save, and remove the old ones'),

@@ -47,7 +47,7 @@ export const cluster = section({
     .refine(isClusterName, 'takes at most 57 letters, digits and -, because it becomes a DNS name')
     .optional()
     .describe(
-      'Find the agents of the cluster with this name on the local network by mDNS, and join them.',
+      'Find the agents of the ring with this name on the local network by mDNS, and join them.',
     ),
   mdns: section({
     interface: text.optional().describe('Default: `interface` if it is set, otherwise all.'),

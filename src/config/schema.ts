@@ -63,7 +63,7 @@ export const FileSchema = z.strictObject({
       .min(1, 'must not be empty')
       .max(128, 'takes at most 128 characters')
       .optional()
-      .describe("Unique in the cluster. Default: the host's name."),
+      .describe("Unique in the ring. Default: the host's name."),
     tags: z
       .record(text.min(1), text, 'takes a map of text to text')
       .default({})

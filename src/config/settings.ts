@@ -23,7 +23,7 @@ type Row = [
 
 /** Used for the command line, Serf's files and the documentation. Defaults are in parentheses. */
 const ROWS: readonly Row[] = [
-  ['node.name', 'text', 'node', 'node_name', 'NAME', "unique name in the cluster (the host's name)"],
+  ['node.name', 'text', 'node', 'node_name', 'NAME', "unique name in the ring (the host's name)"],
   ['node.tags', 'tags', 'tag', 'tags', 'KEY=VALUE', 'tag of this node; repeatable'],
   ['node.tags', 'role', 'role', 'role', 'ROLE', 'deprecated: use -tag role=ROLE'],
   ['cluster.engine', 'text', 'engine', '', 'NAME', 'muster or serf (muster); serf runs at -rpc-addr'],
@@ -42,7 +42,7 @@ const ROWS: readonly Row[] = [
   ],
   ['cluster.retry_max', 'number', 'retry-max', 'retry_max_attempts', 'N', 'no effect: never gives up'],
   ['cluster.replay', 'boolean', 'replay', 'replay_on_join', '', 'replay old user events when joining'],
-  ['cluster.discover', 'text', 'discover', 'discover', 'CLUSTER', 'find and join this cluster by mDNS'],
+  ['cluster.discover', 'text', 'discover', 'discover', 'NAME', 'find and join this ring by mDNS'],
   ['cluster.mdns', 'object', '', 'mdns'],
   ['cluster.mdns.interface', 'text', 'mdns-iface', '', 'NAME', 'network interface for mDNS (all)'],
   ['cluster.mdns.disable_ipv4', 'boolean', 'mdns-disable-ipv4', '', '', 'no mDNS over IPv4'],

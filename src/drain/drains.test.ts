@@ -263,7 +263,7 @@ test('a balancer may leave unless it is the only one and its pools have servers'
   const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
   const alone = operator(new FakeCluster(['lb-1']))
   await expect(alone.assertMayLeave(pools)).rejects.toThrow(
-    'lb-1 does not leave: no other balancer is alive in the cluster, and pool web has 2 servers; no balancer would send requests to them; ' +
+    'lb-1 does not leave: no other balancer is alive in the ring, and pool web has 2 servers; no balancer would send requests to them; ' +
       'to continue anyway: --force --reason "why"',
   )
   await alone.assertMayLeave([{ name: 'web', servers: [] }])

@@ -134,7 +134,7 @@ export class OperatorDrains {
     const pool = pools.find(({ servers }) => servers.length > 0)
     if (pool !== undefined && otherBalancers(serf).length === 0) {
       const servers = formatCount(pool.servers.length, 'server')
-      const reason = `no other balancer is alive in the cluster, and pool ${pool.name} has ${servers}`
+      const reason = `no other balancer is alive in the ring, and pool ${pool.name} has ${servers}`
       throw new RefusedError(refusalText(`${reason}; no balancer would send requests to them`))
     }
     if (!isServerName(server)) return // no balancer accepts servers of such a member
@@ -186,7 +186,7 @@ export class OperatorDrains {
   #assertKnown({ server, pool }: DrainTarget, answers: Answers): void {
     const balancers = balancersIn(this.#deps.serf)
     if (balancers.length === 0)
-      throw new NotFoundError('no balancer is alive in the cluster; nothing is drained')
+      throw new NotFoundError('no balancer is alive in the ring; nothing is drained')
     if (answers.size === 0)
       throw new NotFoundError(
         `no balancer answers (${balancers.join(', ')}); nothing is drained; try again`,

@@ -244,7 +244,7 @@ test.each(['has no saved servers', 'was changed'])(
     const answers: number[] = []
     for (let i = 0; i < 20; i++) answers.push((await get(port)).status)
     await second.whenIdle()
-    expect(second.status().problem?.message).toContain('until the cluster has been joined')
+    expect(second.status().problem?.message).toContain('until the ring has been joined')
     second.setServers([a.server], { joinedAtMs: systemClock.nowMs() })
     await until(
       async () => answers.push((await get(port)).status) > 60 && second.status().problem === undefined,

@@ -201,16 +201,13 @@ class Joiner {
   #handleClusterJoined(peer: Peer): void {
     this.#isInCluster = true
     this.#isAloneLogged = false
-    this.#deps.log.info({ address: peer.address }, 'joined the cluster')
+    this.#deps.log.info({ address: peer.address }, 'joined the ring')
     this.#onJoined()
   }
 
   #handlePeerJoined(peer: Peer): void {
     if (peer.isLoggedAsMissing)
-      this.#deps.log.info(
-        { address: peer.address },
-        'a peer from the join list is in the cluster again',
-      )
+      this.#deps.log.info({ address: peer.address }, 'a peer from the join list is in the ring again')
     peer.isLoggedAsMissing = false
     peer.retryMs = RETRY_MS_MIN
     peer.nextTryMs = 0

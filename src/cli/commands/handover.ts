@@ -5,6 +5,6 @@ import { report } from '../output/output.ts'
 export async function runHandover(options: ApiOptions): Promise<void> {
   await apiRequest(socketOf(options), 'POST /v1/handover')
   const sentence =
-    'The agent stops, but stays in the cluster. Services and HAProxy keep running. Start the new agent now.'
+    'The agent stops, but stays in the ring. Services and HAProxy keep running. Start the new agent now.'
   report(options, sentence, { handover: true })
 }

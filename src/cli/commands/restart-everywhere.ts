@@ -179,7 +179,7 @@ async function hostsWith({ socket, service }: Target): Promise<{
     return { hosts: hosts.sort(), releaseHost, lost, pools, balancers: balancersAmong(members) }
   const known = new Set(found.flatMap(({ services }) => services.map(one => one.name)))
   throw new NotFoundError(
-    `no host has a service ${service}; services in the cluster: ${joinNames([...known]) || 'none'}`,
+    `no host has a service ${service}; services in the ring: ${joinNames([...known]) || 'none'}`,
   )
 }
 

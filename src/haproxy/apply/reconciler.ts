@@ -87,7 +87,7 @@ const OLD_FILE_AT_RESTART =
 const OWN_SERVERS_UNKNOWN: Problem = {
   code: 'BALANCER_BLIND',
   message:
-    'it is unknown which servers in HAProxy are ours; nothing is changed until the cluster has been joined',
+    'it is unknown which servers in HAProxy are ours; nothing is changed until the ring has been joined',
 }
 const NO_PLACE_FOR_MEMBERS: Problem = {
   code: 'BALANCER_NO_PLACE',

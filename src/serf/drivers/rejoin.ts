@@ -33,7 +33,7 @@ export async function rejoin(
         peers.slice(start, start + PARALLEL_MAX).map(peer => thisNode.join(peer)),
       )
       if (answers.includes(true))
-        return log.info({}, 'rejoined the cluster through a peer from the snapshot')
+        return log.info({}, 'rejoined the ring through a peer from the snapshot')
     }
     if (round === 0)
       log.warn(
