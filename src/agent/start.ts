@@ -21,12 +21,12 @@ import { keepCertificates, startCertificates } from './certificates/start-certif
 import { type AgentConfig, saveLastGood } from '../config/index.ts'
 import { Configuring } from './apply/configuring.ts'
 import {
-  followSites,
-  Sites,
-  SitesFile,
-  sitesTag,
-  sitesWarnings,
-  startDiscovery,
+  followRoutes,
+  RouteClaims,
+  JsonFile,
+  routesTag,
+  routeWarnings,
+  watchContainers,
 } from '../providers/index.ts'
 import { Generations } from './apply/generations.ts'
 import { startWatching } from './apply/watching.ts'
@@ -106,7 +106,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     file: tagsFile,
     isMainOfContainer: isMainOfContainer(),
   })
-  const containers = loaded.docker.discover ? await startDiscovery(loaded, deps, scope) : undefined
+  const containers = loaded.docker.discover ? await watchContainers(loaded, deps, scope) : undefined
   tags.setContainers(containers?.publishedServers() ?? [])
   const firstTags = tags.all()
   const { serf, gossip, keyring } = await startEngine(loaded, firstTags, deps, scope, signal)
@@ -119,15 +119,15 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
 
   const generations = new Generations(join(state_dir, 'generations'), deps)
   const settings = balancer && (await generations.load(balancer))
-  const sites = new Sites(new SitesFile(join(state_dir, 'sites.json')), log)
-  if (balancer !== undefined) await sites.load()
-  if (containers === undefined) sites.set(node)
+  const routes = new RouteClaims(new JsonFile(join(state_dir, 'routes.json')), log)
+  if (balancer !== undefined) await routes.load()
+  if (containers === undefined) routes.set(node)
   const peersDeps = { log, serf, ring: keyring, backend: () => apiBackend }
   const { askNode, askBalancer } = await startPeers(config, peersDeps, scope)
   const certificatesDeps = { ...deps, serf, journal, askBalancer }
   const certificates =
     settings && (await startCertificates(config, settings.settings, certificatesDeps, scope))
-  const balancerDeps = { ...deps, serf, gossip, supervisor, journalWriter, containers, sites }
+  const balancerDeps = { ...deps, serf, gossip, supervisor, journalWriter, containers, routes }
   const balancing = settings && (await startBalancing(config, settings, balancerDeps, scope, signal))
   if (balancing !== undefined) await dashboard.listenForHaproxy()
   // Not while a rollback is in force, because `record` would end it.
@@ -136,11 +136,11 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   tags.follow(serf, firstTags)
   scope.defer(supervisor.onChange(() => void tags.announce()))
   if (containers !== undefined) {
-    // Without a ring key, other hosts cannot ask for the sites.
+    // Without a ring key, other hosts cannot ask for the routes.
     const announce = () =>
       tags.setContainers(
         containers.publishedServers(),
-        keyring && sitesTag(containers.publishedSites()),
+        keyring && routesTag(containers.publishedRoutes()),
       )
     scope.defer(containers.onChange(announce))
     announce()
@@ -204,7 +204,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
       ...(containers?.warnings() ?? []),
       ...(balancing?.warnings() ?? []),
       ...keyWarnings(config),
-      ...sitesWarnings(containers, serf, keyring !== undefined),
+      ...routeWarnings(containers, serf, keyring !== undefined),
       ...certificateWarnings(reportDeps),
       ...rpcWarnings(config),
       ...(addressWarnings?.() ?? []),
@@ -221,7 +221,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   scope.defer(serf.onEvent(event => events.append(event)))
   if (balancing !== undefined) {
     const followDeps = { clock, log, serf, containers, configuring, askNode: keyring && askNode }
-    followSites(sites, followDeps, scope)
+    followRoutes(routes, followDeps, scope)
     const { Site } = await loadReport()
     site = new Site({
       ...{ sources, balancing, supervisor, journal },
@@ -255,7 +255,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     }),
     deploys,
     host: () => hostMeter.report(),
-    sites: () => containers?.publishedSites(),
+    routes: () => containers?.publishedRoutes(),
     certificates: ip => certificates?.shareWith(ip),
     reject: ({ service, user }) => services.reject(service, user),
     status: () => statusOf({ node, pid, serf, supervisor, balancing, sources }),

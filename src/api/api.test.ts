@@ -64,7 +64,7 @@ function backend(calls: string[] = []): ApiBackend {
     },
     deploys: { report: () => ({}), stop: () => undefined },
     host: refuse,
-    sites: () => undefined,
+    routes: () => undefined,
     verdict: async () => undefined,
     certificates: () => undefined,
     reject: refuse,

@@ -74,7 +74,7 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
   },
   '/v1/host': { GET: backend => backend.host() },
   // Other agents ask for this. Its form belongs to `agent/containers`.
-  '/v1/sites': { GET: backend => ({ sites: backend.sites() }) },
+  '/v1/routes': { GET: backend => ({ routes: backend.routes() }) },
   // Takes the running version of a service out of traffic. The next restart ends that.
   '/v1/reject': {
     POST: async (backend, query) => {
@@ -126,7 +126,7 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
  * and restart or reject services, but cannot run other commands.
  */
 const PEER_PATHS = new Set([
-  ...['/v1/status', '/v1/version', '/v1/site', '/v1/logs', '/v1/sites'],
+  ...['/v1/status', '/v1/version', '/v1/site', '/v1/logs', '/v1/routes'],
   ...['/v1/restart', '/v1/rollout', '/v1/release', '/v1/reject', '/v1/deploy', '/v1/host'],
 ])
 

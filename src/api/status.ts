@@ -273,7 +273,7 @@ export interface ApiBackend {
   /** Measures what this host and its services use. */
   host(): Promise<HostReport>
   /** Routes and pools that the labels of this host's containers ask for. Undefined: not known yet. */
-  sites(): unknown
+  routes(): unknown
   /** Returns the certificates with their private keys, for the balancer at this address. */
   certificates(ip: string): unknown
   /** Drains the running instances of a service until they are replaced. @throws NotFoundError, RefusedError */

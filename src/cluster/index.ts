@@ -10,4 +10,4 @@ export { joinEarly, startJoining, untilStarted } from './joining/start-joining.t
 export { type Peers, startPeers } from './peers/peers.ts'
 export { answerQuery, askBalancers, balancersIn, isOwnQuery, otherBalancers } from './tags/balancers.ts'
 export { type Endpoint, isHostLocal, mayHaveServers, poolTag, readEndpoints } from './tags/endpoints.ts'
-export { assertTagsFit, CONTAINER_TAG, NodeTags, SITES_TAG } from './tags/node-tags.ts'
+export { assertTagsFit, CONTAINER_TAG, NodeTags, ROUTES_TAG } from './tags/node-tags.ts'

@@ -137,7 +137,7 @@ const order: Record<string, readonly string[]> = {
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],
   cluster: ['drivers', 'tags', 'peers', 'joining', '.'],
-  providers: ['.', 'gossip', 'docker'],
+  providers: ['drivers', '.', 'gossip', 'docker'],
   drain: ['drivers', '.'],
   diagnostics: ['findings', 'traffic', 'why', 'report'],
   agent: ['drivers', 'certificates', 'journal', 'services', 'balancer', 'apply', 'rpc', '.'],

@@ -164,7 +164,7 @@ test('during a rollback, changed files still change the services, but not the ba
   expect(site.generations.rolledBackTo).toBeUndefined()
 })
 
-test('new sites of containers apply neither edited files nor end a rollback', async () => {
+test('new routes of containers apply neither edited files nor end a rollback', async () => {
   const site = await new Site().start()
   const { configuring, generations } = site
   await configuring.apply({ dryRun: false })

@@ -120,7 +120,7 @@ export class Configuring implements ConfigurationCommands {
   }
 
   /**
-   * Applies the balancer's configuration in force again, for other sites of containers or for a new
+   * Applies the balancer's configuration in force again, for other routes of containers or for a new
    * certificate. Does not read `muster.yaml`, and keeps a rollback.
    * @param what the cause, for the receipt
    * @throws the errors of `Balancing.apply`

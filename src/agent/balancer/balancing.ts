@@ -34,16 +34,16 @@ import { mayHaveServers } from '../../cluster/index.ts'
 import {
   type Admission,
   admit,
-  type Claim,
+  type RouteClaim,
   claimKey,
-  type Discovery,
-  findRefusedSites,
+  type ContainerWatcher,
+  findRefusedRoutes,
   isAdmitted,
   livenessOf,
   MemberPings,
   ServerView,
-  SITE_PREFIX,
-  type Sites,
+  LABEL_POOL_PREFIX,
+  type RouteClaims,
 } from '../../providers/index.ts'
 import { copyAccessLog } from './copy-access-log.ts'
 import { EarlyEndReader, TrafficCounts, TrafficMeter } from '../../diagnostics/index.ts'
@@ -53,8 +53,8 @@ import { type GuestRefusal, logWithSentences, toSentence } from '../../messages/
 
 interface StartDeps extends Omit<Deps, 'random'> {
   /** Undefined without the setting `docker.discover`. */
-  readonly containers: Discovery | undefined
-  readonly sites: Sites
+  readonly containers: ContainerWatcher | undefined
+  readonly routes: RouteClaims
   readonly serf: Engine
   /** Undefined if a real Serf agent does the gossip. */
   readonly gossip: Serf | undefined
@@ -63,8 +63,8 @@ interface StartDeps extends Omit<Deps, 'random'> {
 }
 
 interface BalancingDeps extends Omit<Deps, 'random'> {
-  readonly containers: Discovery | undefined
-  readonly sites: Sites
+  readonly containers: ContainerWatcher | undefined
+  readonly routes: RouteClaims
   readonly serf: Engine
   readonly journal: Journal
   readonly balancer: Balancer
@@ -99,11 +99,11 @@ export class Balancing implements BalancerForDrains {
   readonly #trafficCounts = new TrafficCounts()
   readonly #deps: BalancingDeps
   readonly #config: AgentConfig
-  /** The settings in force, without the sites of containers. */
+  /** The settings in force, without the routes of containers. */
   #own: BalancerSettings
   #admission: Admission<BalancerSettings>
-  /** HAProxy's words about the sites that it refuses together with `#own`. */
-  #refusedSites: ReadonlyMap<string, string> = new Map()
+  /** HAProxy's words about the routes that it refuses together with `#own`. */
+  #refusedRoutes: ReadonlyMap<string, string> = new Map()
   #refusedServers: GuestRefusal[] = []
   /** Changes of members since the last `updateServers`. */
   #causes: Cause[] = []
@@ -154,7 +154,7 @@ export class Balancing implements BalancerForDrains {
     balancer.setServers(this.drains.markDrained(servers), options)
   }
 
-  /** Says which sites and servers this balancer does not take. */
+  /** Says which routes and servers this balancer does not take. */
   warnings(): GuestRefusal[] {
     const unconfirmed = this.#deps.pings?.warnings() ?? []
     return [...unconfirmed, ...this.#admission.refusals, ...this.#refusedServers].slice(0, REFUSALS_MAX)
@@ -168,8 +168,8 @@ export class Balancing implements BalancerForDrains {
       const isLoop = isFrontend(server)
       if (!isLoop && isAdmitted(server, this.#own, this.#admission)) return server
       const who = { member, pool, server: server.name, address: formatAddress(server) }
-      // The refusal of a site already names its container.
-      if (liveness === 'alive' && (isLoop || !pool.startsWith(SITE_PREFIX)))
+      // The refusal of a route already names its container.
+      if (liveness === 'alive' && (isLoop || !pool.startsWith(LABEL_POOL_PREFIX)))
         this.#refusedServers.push({ code: isLoop ? 'server-is-frontend' : 'pool-closed', ...who })
       return { ...server, liveness: 'withdrawn' }
     })
@@ -205,10 +205,10 @@ export class Balancing implements BalancerForDrains {
     await writePlaceholders(this.#config, next.settings)
     const planWith = (refused: ReadonlyMap<string, string>) =>
       this.balancer.plan(this.#configOf(next, this.#admit(next, refused)))
-    const known = this.#refusedSitesFor(next)
+    const known = this.#refusedRoutesFor(next)
     let preview = await planWith(known)
     const refused =
-      preview.refusal === undefined ? undefined : await this.#findRefusedSites(next, known)
+      preview.refusal === undefined ? undefined : await this.#findRefusedRoutes(next, known)
     if (refused !== undefined) preview = await planWith(refused)
     const { before, after } = preview
     return { ...preview, before: hideSecrets(before), after: hideSecrets(after, before) }
@@ -216,24 +216,24 @@ export class Balancing implements BalancerForDrains {
 
   /**
    * Applies a configuration. Reads a template file again unless `next` contains its text. Leaves out the
-   * sites of containers that HAProxy refuses.
+   * routes of containers that HAProxy refuses.
    * @returns undefined if nothing had to be done
    * @throws the errors of `Balancer.apply`. Then the previous configuration stays in force
    */
   async apply(next: SettingsWithTemplate, order: Order): Promise<Receipt | undefined> {
-    const known = this.#refusedSitesFor(next)
+    const known = this.#refusedRoutesFor(next)
     try {
       return await this.#applyWithout(known, next, order)
     } catch (failure) {
       const isRefused = hasCode(failure, 'BALANCER_CONFIG_REFUSED')
-      const refused = isRefused ? await this.#findRefusedSites(next, known) : undefined
+      const refused = isRefused ? await this.#findRefusedRoutes(next, known) : undefined
       if (refused === undefined) throw failure
       return await this.#applyWithout(refused, next, order)
     }
   }
 
   async #applyWithout(refused: ReadonlyMap<string, string>, next: SettingsWithTemplate, order: Order) {
-    const { balancer, view, sites, log } = this.#deps
+    const { balancer, view, routes, log } = this.#deps
     const admission = this.#admit(next, refused)
     const receipt = await balancer.apply(this.#configOf(next, admission), order)
     const logged = this.#admission.refusals.map(toSentence)
@@ -241,23 +241,23 @@ export class Balancing implements BalancerForDrains {
       if (!logged.includes(sentence)) log.warn({}, sentence)
     this.#own = next.settings
     this.#admission = admission
-    this.#refusedSites = refused
-    sites.remember(admission.hosts)
+    this.#refusedRoutes = refused
+    routes.remember(admission.hosts)
     view.configure(admission.settings)
     this.updateServers()
     return receipt
   }
 
-  /** With other settings, HAProxy may take a site that it has refused. */
-  #refusedSitesFor({ settings }: SettingsWithTemplate): ReadonlyMap<string, string> {
+  /** With other settings, HAProxy may take a route that it has refused. */
+  #refusedRoutesFor({ settings }: SettingsWithTemplate): ReadonlyMap<string, string> {
     if (JSON.stringify(settings) !== JSON.stringify(this.#own)) return new Map()
-    const keys = new Set(this.#deps.sites.claims.map(claimKey))
-    return new Map([...this.#refusedSites].filter(([key]) => keys.has(key)))
+    const keys = new Set(this.#deps.routes.claims.map(claimKey))
+    return new Map([...this.#refusedRoutes].filter(([key]) => keys.has(key)))
   }
 
-  /** @returns `known` and the newly found ones. Undefined if no site is the cause of HAProxy's refusal */
-  async #findRefusedSites(next: SettingsWithTemplate, known: ReadonlyMap<string, string>) {
-    const found = await findRefusedSites(this.#admit(next, known).admitted, async claims => {
+  /** @returns `known` and the newly found ones. Undefined if no route is the cause of HAProxy's refusal */
+  async #findRefusedRoutes(next: SettingsWithTemplate, known: ReadonlyMap<string, string>) {
+    const found = await findRefusedRoutes(this.#admit(next, known).admitted, async claims => {
       const config = this.#configOf(next, this.#admit(next, known, claims))
       return (await this.balancer.plan(config)).refusal
     })
@@ -267,12 +267,12 @@ export class Balancing implements BalancerForDrains {
   #admit(
     { settings }: SettingsWithTemplate,
     refusedByHaproxy: ReadonlyMap<string, string>,
-    claims: readonly Claim[] = this.#deps.sites.claims,
+    claims: readonly RouteClaim[] = this.#deps.routes.claims,
   ) {
-    return admit(settings, { ...guestsOf(this.#config, this.#deps.sites), claims, refusedByHaproxy })
+    return admit(settings, { ...guestsOf(this.#config, this.#deps.routes), claims, refusedByHaproxy })
   }
 
-  /** The settings in force: those in the files, or those of a rollback. With the sites of containers. */
+  /** The settings in force: those in the files, or those of a rollback. With the routes of containers. */
   settings(): BalancerSettings {
     return this.#admission.settings
   }
@@ -359,8 +359,8 @@ export async function startBalancing(
   signal?: AbortSignal,
 ): Promise<Balancing> {
   const haproxy = await import('../../haproxy/index.ts')
-  const { clock, serf, supervisor, journalWriter, containers, sites } = deps
-  const admission = admit(initial.settings, guestsOf(config, sites))
+  const { clock, serf, supervisor, journalWriter, containers, routes } = deps
+  const admission = admit(initial.settings, guestsOf(config, routes))
   const { settings } = admission
   const ip = serf.local().ip
   const log = logWithSentences(componentLog(deps.log, 'balancer'))
@@ -395,7 +395,7 @@ export async function startBalancing(
     log,
     serf,
     containers,
-    sites,
+    routes,
     pings,
     balancer,
     journal: journalWriter.journal,
@@ -430,7 +430,7 @@ export async function startBalancing(
   return balancing
 }
 
-function guestsOf({ node, dashboard }: AgentConfig, { claims, formerHosts }: Sites) {
+function guestsOf({ node, dashboard }: AgentConfig, { claims, formerHosts }: RouteClaims) {
   const refusedByHaproxy = new Map<string, string>()
   return { self: node.name, dashboardHost: dashboard.host, claims, formerHosts, refusedByHaproxy }
 }

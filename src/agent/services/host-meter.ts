@@ -1,7 +1,7 @@
 import type { HostReport } from '../../api/index.ts'
 import { type Clock, groupBy, sleep } from '../../base/index.ts'
 import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
-import type { Discovery } from '../../providers/index.ts'
+import type { ContainerWatcher } from '../../providers/index.ts'
 import {
   directoryOf,
   memoryBytesOf,
@@ -18,7 +18,7 @@ interface HostMeterDeps {
   readonly clock: Clock
   readonly stateDir: string
   readonly supervisor: Pick<Supervisor, 'services'>
-  readonly containers?: Pick<Discovery, 'running'> | undefined
+  readonly containers?: Pick<ContainerWatcher, 'running'> | undefined
 }
 
 /** A service, with its main process or its container. It has neither while it does not run. */

@@ -15,7 +15,7 @@ import { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, poolTag, shortenPoolTag } 
 type Tags = Readonly<Record<string, string>>
 
 /** Its value changes with the host names that labels of this member's containers ask for. */
-export const SITES_TAG = 'muster.sites'
+export const ROUTES_TAG = 'muster.routes'
 /** The agent is the main process of a container, so its services end with it. */
 export const CONTAINER_TAG = 'muster.container'
 
@@ -47,7 +47,7 @@ export class NodeTags {
   readonly #undrained = new Map<string, string>()
   /** Ready servers in containers that others have started. */
   #containers: readonly ServiceEndpoint[] = []
-  #sites: string | undefined
+  #routes: string | undefined
   #serf: Engine | undefined
   #announcedJson = ''
   #hasWarned = false
@@ -99,10 +99,10 @@ export class NodeTags {
     void this.announce()
   }
 
-  /** @param sites changes with the host names in labels, so that balancers ask for them */
-  setContainers(containers: readonly ServiceEndpoint[], sites?: string): void {
+  /** @param routes changes with the host names in labels, so that balancers ask for them */
+  setContainers(containers: readonly ServiceEndpoint[], routes?: string): void {
     this.#containers = containers
-    this.#sites = sites
+    this.#routes = routes
     const missing = containers.length - this.#fittingContainers().length
     if (missing > 0)
       this.#deps.log.warn(
@@ -180,10 +180,10 @@ export class NodeTags {
 
   #tagsWithoutPools(): Tags {
     const endsServers = this.#deps.isMainOfContainer === true && endpointsOf(this.#specs).length > 0
-    if (this.#sites === undefined && !endsServers) return this.#ownTags
+    if (this.#routes === undefined && !endsServers) return this.#ownTags
     const tags = {
       ...this.#ownTags,
-      ...(this.#sites !== undefined && { [SITES_TAG]: this.#sites }),
+      ...(this.#routes !== undefined && { [ROUTES_TAG]: this.#routes }),
       ...(endsServers && { [CONTAINER_TAG]: '1' }),
     }
     return this.#doFitWith(tags, []) ? tags : this.#ownTags

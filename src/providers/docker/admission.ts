@@ -1,11 +1,11 @@
-/** Decides which sites and servers of labels a balancer takes (docs/decisions/0020). Pure. */
+/** Decides which routes and servers of labels a balancer takes (docs/decisions/0020). Pure. */
 import { groupBy } from '../../base/index.ts'
 import { balancer } from '../../haproxy/config/schema.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from '../../haproxy/index.ts'
 import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
 import type { GuestRefusal } from '../../messages/index.ts'
-import { SITE_PREFIX } from './reading.ts'
-import { type Claim, ROUTES_MAX, siteKey } from './sites.ts'
+import { LABEL_POOL_PREFIX } from './reading.ts'
+import { type RouteClaim, ROUTES_MAX, groupKey } from './route-claims.ts'
 
 /** Labels have no other settings. A member could name files of the balancer, or use up its memory. */
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
@@ -20,17 +20,17 @@ export interface Guests {
   readonly self: string
   readonly dashboardHost: string | undefined
   /** The first claim comes first. */
-  readonly claims: readonly Claim[]
+  readonly claims: readonly RouteClaim[]
   readonly formerHosts: readonly string[]
   /** HAProxy's words about the claims that it refuses, by `claimKey`. */
   readonly refusedByHaproxy: ReadonlyMap<string, string>
 }
 
 export interface Admission<T extends BalancerSettings = BalancerSettings> {
-  /** The balancer's settings, with the routes and pools of the admitted sites. */
+  /** The balancer's settings, with the routes and pools of the admitted routes. */
   readonly settings: T
   /** The claims that have at least one route. */
-  readonly admitted: readonly Claim[]
+  readonly admitted: readonly RouteClaim[]
   /** The host names of these routes. */
   readonly hosts: readonly string[]
   readonly refusals: readonly GuestRefusal[]
@@ -43,16 +43,16 @@ interface Route {
   readonly pool?: string
 }
 
-/** Adds the sites that the balancer's settings allow. The routes of `muster.yaml` come first. */
+/** Adds the routes that the balancer's settings allow. The routes of `muster.yaml` come first. */
 export function admit<T extends BalancerSettings>(own: T, guests: Guests): Admission<T> {
   const names = new HostNames(own, guests)
   const owners = new Owners()
   const served: Route[] = []
   const unserved: Route[] = []
   const pools = new Map<string, { readonly settings: PoolSettings; readonly key: string }>()
-  const admitted = new Set<Claim>()
+  const admitted = new Set<RouteClaim>()
   const refusals: GuestRefusal[] = []
-  for (const [key, replicas] of groupBy(guests.claims, siteKey))
+  for (const [key, replicas] of groupBy(guests.claims, groupKey))
     for (const claim of replicas) {
       const { member, container, pool = '' } = claim
       const { routes, settings } = complete(claim)
@@ -100,14 +100,14 @@ export function admit<T extends BalancerSettings>(own: T, guests: Guests): Admis
     ...unserved.slice(0, ROUTES_MAX),
     ...blocked.map(host => ({ host, path: null, pool: NO_SITE_POOL })),
   ]
-  const sitePools = [...pools].map(([name, { settings }]) => [name, settings] as const)
-  const settings = withSites(own, [...names.guardsFor(routes), ...routes], sitePools)
+  const labelPools = [...pools].map(([name, { settings }]) => [name, settings] as const)
+  const settings = withRoutes(own, [...names.guardsFor(routes), ...routes], labelPools)
   return { settings, admitted: [...admitted], hosts, refusals }
 }
 
 /** Changes with all that HAProxy could refuse. */
-export function claimKey(claim: Claim): string {
-  return JSON.stringify([claim.member, siteKey(claim), claim.settings])
+export function claimKey(claim: RouteClaim): string {
+  return JSON.stringify([claim.member, groupKey(claim), claim.settings])
 }
 
 /**
@@ -120,7 +120,7 @@ export function isAdmitted(
   { admitted }: Admission,
 ): boolean {
   const { pool, host, isLabeled } = server
-  if (pool in own.pools || !(pool.startsWith(SITE_PREFIX) || pool === NO_SITE_POOL))
+  if (pool in own.pools || !(pool.startsWith(LABEL_POOL_PREFIX) || pool === NO_SITE_POOL))
     return isLabeled !== true || own.labels.pools.includes(pool)
   return admitted.some(claim => claim.pool === pool && claim.member === host)
 }
@@ -163,18 +163,18 @@ class HostNames {
 
 /** The claims that have got routes. */
 class Owners {
-  readonly #byRoute = new Map<string, Claim>()
-  readonly #byHost = new Map<string, Claim[]>()
+  readonly #byRoute = new Map<string, RouteClaim>()
+  readonly #byHost = new Map<string, RouteClaim[]>()
 
   /** @returns false if a replica has the route already */
-  add(route: Route, claim: Claim): boolean {
+  add(route: Route, claim: RouteClaim): boolean {
     this.#byHost.set(route.host, [...(this.#byHost.get(route.host) ?? []), claim])
     if (this.#byRoute.has(keyOf(route))) return false
     this.#byRoute.set(keyOf(route), claim)
     return true
   }
 
-  hasRoomFor({ member, routes }: Claim): boolean {
+  hasRoomFor({ member, routes }: RouteClaim): boolean {
     const total = this.#byRoute.size + routes.length
     if (total <= ROUTES_NEARLY_FULL) return true
     const own = [...this.#byRoute.values()].filter(claim => claim.member === member).length
@@ -185,7 +185,7 @@ class Owners {
    * Finds the earlier claim that keeps a route from these replicas. Other paths of a host name, and
    * names below a wildcard, are only for the members that have it.
    */
-  rivalOf(route: Route, replicas: readonly Claim[]): Claim | undefined {
+  rivalOf(route: Route, replicas: readonly RouteClaim[]): RouteClaim | undefined {
     const same = this.#byRoute.get(keyOf(route))
     if (same !== undefined) return replicas.includes(same) ? undefined : same
     const [, ofHost = []] =
@@ -213,7 +213,7 @@ function exactness(pattern: string): number {
 }
 
 /** Checks a site with the schema of `muster.yaml`, and adds its defaults. Invalid parts are undefined. */
-function complete({ pool, routes, settings }: Claim) {
+function complete({ pool, routes, settings }: RouteClaim) {
   const parse = (given: object) =>
     balancer.safeParse({
       frontends: { site: { bind: ':80', routes: routes.map(route => ({ ...route, pool: 'site' })) } },
@@ -234,10 +234,10 @@ function complete({ pool, routes, settings }: Claim) {
 }
 
 /** @param routes of several with the same host and path, the first one counts */
-function withSites<T extends BalancerSettings>(
+function withRoutes<T extends BalancerSettings>(
   own: T,
   routes: readonly Route[],
-  sitePools: readonly (readonly [string, PoolSettings])[],
+  labelPools: readonly (readonly [string, PoolSettings])[],
 ): T {
   if (routes.length === 0) return own
   const sorted = [...new Map(routes.toReversed().map(route => [keyOf(route), route])).values()].sort(
@@ -257,7 +257,7 @@ function withSites<T extends BalancerSettings>(
   })
   // Requests to this pool do not wait, because it never gets a server.
   const noSite = balancer.parse({ pools: { none: { hold: { time: '0s' }, slots: 1 } } }).pools['none']
-  const added = Object.fromEntries(sitePools.toSorted(([a], [b]) => (a < b ? -1 : 1)))
+  const added = Object.fromEntries(labelPools.toSorted(([a], [b]) => (a < b ? -1 : 1)))
   const pools = Object.assign(Object.create(null), own.pools, added, {
     [NO_SITE_POOL]: noSite,
   }) as T['pools']

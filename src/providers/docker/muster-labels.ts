@@ -8,7 +8,7 @@ import {
   listOf,
   poolNameFor,
   type Reading,
-  SITE_PREFIX,
+  LABEL_POOL_PREFIX,
   toNumber,
   whyPortIsNeeded,
 } from './reading.ts'
@@ -38,8 +38,8 @@ export function readMusterLabels(container: ContainerFacts): Reading {
     })
   const pool = isSite ? poolNameFor(routes) : (givenPool ?? 'web')
   if (!isPoolName(pool)) return refuse('muster.pool', 'takes 1 to 48 letters, digits, - or _')
-  if (!isSite && (pool.startsWith(SITE_PREFIX) || pool.startsWith('muster-')))
-    return refuse('muster.pool', `names that begin with ${SITE_PREFIX} or muster- are reserved`)
+  if (!isSite && (pool.startsWith(LABEL_POOL_PREFIX) || pool.startsWith('muster-')))
+    return refuse('muster.pool', `names that begin with ${LABEL_POOL_PREFIX} or muster- are reserved`)
   const port = portText === undefined ? exposedPort(container) : toNumber(portText, 1, 65535)
   if (port === undefined)
     return refuse(

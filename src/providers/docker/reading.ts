@@ -83,7 +83,7 @@ export function toNumber(text: string, min: number, max: number): number | undef
 }
 
 /** Begins the names of the pools that labels make. */
-export const SITE_PREFIX = 'site_'
+export const LABEL_POOL_PREFIX = 'site_'
 
 /**
  * Names the pool for these requests: `site_shop_example_org`, or `site_shop__1f0c33a7`. So containers
@@ -93,14 +93,14 @@ export const SITE_PREFIX = 'site_'
 export function poolNameFor(routes: readonly LabeledRoute[], service?: string): string {
   const keys = [...new Set(routes.map(routeKey))].sort()
   const [first = ''] = keys
-  const readable = SITE_PREFIX + first.replaceAll('.', '_')
+  const readable = LABEL_POOL_PREFIX + first.replaceAll('.', '_')
   const isPlain = service === undefined && keys.length === 1 && !first.includes('_')
   if (isPlain && isPoolName(readable)) return readable
   const word = /[a-z0-9][a-z0-9-]{0,19}/.exec(service ?? first)?.[0] ?? ''
   const hash = createHash('sha256')
     .update(JSON.stringify([service, keys]))
     .digest('hex')
-  return `${SITE_PREFIX}${word}__${hash.slice(0, 8)}` // no host name has two dots in a row
+  return `${LABEL_POOL_PREFIX}${word}__${hash.slice(0, 8)}` // no host name has two dots in a row
 }
 
 /** Returns for example `example.org/api`. */

@@ -69,11 +69,11 @@ export function readTraefik(container: ContainerFacts): Reading {
   const routers = routerNames.flatMap(name => attempt(() => readRouter(name, given, context)))
   problems.push(...routers.flatMap(({ refusal }) => refusal ?? []))
   for (const label of given.rest()) report(label, effectOf(label))
-  return { ...sitesOf(servers, routers), problems }
+  return { ...routeGroupsOf(servers, routers), problems }
 }
 
 /** Makes a pool for each service that has routes. All other routes get no pool. */
-function sitesOf(services: readonly LabeledServer[], routers: readonly Router[]) {
+function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Router[]) {
   const allowed = allowedRoutes(routers)
   const sites = services.flatMap(service => {
     const routes = allowed.filter(({ pool }) => pool === service.pool)

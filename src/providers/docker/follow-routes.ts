@@ -1,9 +1,9 @@
 import type { ApiBackend } from '../../api/index.ts'
 import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../base/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
-import type { Discovery } from './discovery.ts'
-import { type Sites, sitesTag } from './sites.ts'
-import { otherBalancers, SITES_TAG } from '../../cluster/index.ts'
+import type { ContainerWatcher } from './container-watcher.ts'
+import { type RouteClaims, routesTag } from './route-claims.ts'
+import { otherBalancers, ROUTES_TAG } from '../../cluster/index.ts'
 import type { Warning } from '../../messages/index.ts'
 
 /** HAProxy or another agent may be restarting. */
@@ -15,28 +15,28 @@ interface FollowDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<Engine, 'local' | 'members' | 'onChange'>
-  readonly containers: Discovery | undefined
+  readonly containers: ContainerWatcher | undefined
   readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
   /** Undefined without a ring key. */
   readonly askNode: ApiBackend['askNode'] | undefined
 }
 
-/** Changes the balancer whenever containers of this or another host ask for other sites. */
-export function followSites(sites: Sites, deps: FollowDeps, scope: Scope): void {
+/** Changes the balancer whenever containers of this or another host ask for other routes. */
+export function followRoutes(routes: RouteClaims, deps: FollowDeps, scope: Scope): void {
   const { serf, containers, configuring, askNode, clock } = deps
   const self = serf.local().name
   const apply = repeated(
     () => configuring.applyAgain('labels', 'labels of containers'),
-    'cannot apply the sites of containers yet',
+    'cannot apply the routes of containers yet',
     deps,
     scope,
   )
-  scope.defer(sites.onChange(apply))
-  if (sites.claims.length > 0) apply() // HAProxy may refuse one of the saved sites
+  scope.defer(routes.onChange(apply))
+  if (routes.claims.length > 0) apply() // HAProxy may refuse one of the saved routes
 
   const updateOwn = () => {
-    const own = containers?.sites()
-    if (own !== undefined) sites.set(self, own)
+    const own = containers?.routes()
+    if (own !== undefined) routes.set(self, own)
   }
   if (containers !== undefined) scope.defer(containers.onChange(updateOwn))
   updateOwn()
@@ -47,12 +47,12 @@ export function followSites(sites: Sites, deps: FollowDeps, scope: Scope): void 
     const names = new Set([self, ...members.map(({ name }) => name)])
     // A new agent does not know all members yet.
     const areAllKnown = members.length > 0 && clock.nowMs() >= knownAtMs
-    if (areAllKnown) for (const { member } of sites.claims) if (!names.has(member)) sites.set(member)
-    await Promise.all(members.map(member => updateFrom(member, sites, askNode)))
+    if (areAllKnown) for (const { member } of routes.claims) if (!names.has(member)) routes.set(member)
+    await Promise.all(members.map(member => updateFrom(member, routes, askNode)))
   }
   const update = repeated(
     updateOthers,
-    'cannot ask a host for the sites of its containers yet',
+    'cannot ask a host for the routes of its containers yet',
     deps,
     scope,
   )
@@ -63,30 +63,30 @@ export function followSites(sites: Sites, deps: FollowDeps, scope: Scope): void 
 }
 
 /** Says that balancers of other hosts cannot learn the host names in labels, if there are any. */
-export function sitesWarnings(
-  containers: Discovery | undefined,
+export function routeWarnings(
+  containers: ContainerWatcher | undefined,
   serf: Pick<Engine, 'local' | 'members'>,
   hasRingKey: boolean,
 ): Warning[] {
-  const hasSites = (containers?.publishedSites()?.length ?? 0) > 0
-  return hasSites && !hasRingKey && otherBalancers(serf).length > 0
+  const hasRoutes = (containers?.publishedRoutes()?.length ?? 0) > 0
+  return hasRoutes && !hasRingKey && otherBalancers(serf).length > 0
     ? [{ code: 'sites-without-key' }]
     : []
 }
 
-/** Asks a member for its sites if its tag says that they have changed. @throws the errors of `askNode` */
+/** Asks a member for its routes if its tag says that they have changed. @throws the errors of `askNode` */
 async function updateFrom(
   { name, status, tags }: SerfMember,
-  sites: Sites,
+  routes: RouteClaims,
   askNode: FollowDeps['askNode'],
 ): Promise<void> {
-  const tag = tags[SITES_TAG]
-  if (status === 'left') return sites.set(name)
-  if (status !== 'alive' || tag === '?' || tag === sitesTag(sites.of(name))) return
-  if (tag === undefined || askNode === undefined) return sites.set(name)
-  const { body } = await askNode(name, { method: 'GET', path: '/v1/sites' })
-  const answer = (body as { sites?: unknown } | null)?.sites
-  if (answer !== undefined) sites.set(name, answer)
+  const tag = tags[ROUTES_TAG]
+  if (status === 'left') return routes.set(name)
+  if (status !== 'alive' || tag === '?' || tag === routesTag(routes.of(name))) return
+  if (tag === undefined || askNode === undefined) return routes.set(name)
+  const { body } = await askNode(name, { method: 'GET', path: '/v1/routes' })
+  const answer = (body as { routes?: unknown } | null)?.routes
+  if (answer !== undefined) routes.set(name, answer)
 }
 
 /** Returns a function that runs `task`, and after an error again. Calls while it runs cause one more run. */

@@ -1,22 +1,22 @@
 import { groupBy } from '../../base/index.ts'
 import { claimKey } from './admission.ts'
-import type { Claim } from './sites.ts'
+import type { RouteClaim } from './route-claims.ts'
 
-/** Enough to find one bad site among 500. With more bad ones, good sites of the same member go, too. */
+/** Enough to find one bad claim among 500. With more bad ones, good claims of the same member go, too. */
 const CHECKS_PER_MEMBER_MAX = 20
 
 /**
- * Finds the sites because of which HAProxy refuses a file, by halving those of each member.
- * @param refusalWith lets HAProxy check a file with only these sites. Returns its words if it refuses
- * @returns HAProxy's words by `claimKey`. Empty if HAProxy also refuses the file without any site
+ * Finds the claims because of which HAProxy refuses a file, by halving those of each member.
+ * @param refusalWith lets HAProxy check a file with only these claims. Returns its words if it refuses
+ * @returns HAProxy's words by `claimKey`. Empty if HAProxy also refuses the file without any claim
  */
-export async function findRefusedSites(
-  claims: readonly Claim[],
-  refusalWith: (claims: readonly Claim[]) => Promise<string | undefined>,
+export async function findRefusedRoutes(
+  claims: readonly RouteClaim[],
+  refusalWith: (claims: readonly RouteClaim[]) => Promise<string | undefined>,
 ): Promise<Map<string, string>> {
   const refused = new Map<string, string>()
   if (claims.length === 0 || (await refusalWith([])) !== undefined) return refused
-  const good: Claim[] = []
+  const good: RouteClaim[] = []
   for (const ofMember of groupBy(claims, ({ member }) => member).values()) {
     const groups = [ofMember]
     for (

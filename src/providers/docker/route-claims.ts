@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { groupBy, Listeners, type Log, messageOf } from '../../base/index.ts'
-import type { SitesFile } from './drivers/sites-file.ts'
+import type { JsonFile } from '../drivers/json-file.ts'
 import { type Reading, routeKey } from './reading.ts'
 
 /** The limit for one member, and for the routes that a balancer takes from all members. */
@@ -12,7 +12,7 @@ const SETTINGS_CHARS_MAX = 1_000
 const word = z.string().regex(/^[!-~]{1,260}$/)
 
 /** Requests that the containers of one pool ask for. Agents send this to balancers, which also save it. */
-const LabeledSite = z.object({
+const RouteGroup = z.object({
   /** The oldest of the containers. */
   container: word,
   /** Undefined: the container cannot take these requests, and no other site may get them. */
@@ -21,64 +21,64 @@ const LabeledSite = z.object({
   /** Settings of the pool, written as in `muster.yaml`. */
   settings: z.looseObject({}).refine(given => JSON.stringify(given).length <= SETTINGS_CHARS_MAX),
 })
-export type LabeledSite = z.output<typeof LabeledSite>
+export type RouteGroup = z.output<typeof RouteGroup>
 
-const LabeledSites = z
-  .array(LabeledSite)
+const RouteGroups = z
+  .array(RouteGroup)
   .max(ROUTES_MAX)
-  .refine(sites => sites.flatMap(({ routes }) => routes).length <= ROUTES_MAX)
+  .refine(groups => groups.flatMap(({ routes }) => routes).length <= ROUTES_MAX)
 
-/** A site, and the member that has its containers. */
-const Claim = LabeledSite.extend({ member: z.string() })
-export type Claim = z.output<typeof Claim>
+/** A group, and the member that has its containers. */
+const RouteClaim = RouteGroup.extend({ member: z.string() })
+export type RouteClaim = z.output<typeof RouteClaim>
 
-const Saved = z.object({ claims: z.array(Claim), formerHosts: z.array(word) })
+const Saved = z.object({ claims: z.array(RouteClaim), formerHosts: z.array(word) })
 
 /** @param containers the oldest first */
-export function sitesOf(containers: readonly { name: string; reading: Reading }[]): LabeledSite[] {
-  const sites = new Map<string, LabeledSite>()
+export function routeGroupsOf(containers: readonly { name: string; reading: Reading }[]): RouteGroup[] {
+  const groups = new Map<string, RouteGroup>()
   let routesLeft = ROUTES_MAX
   for (const { name, reading } of containers)
     for (const [pool, ofPool] of groupBy(reading.routes, route => route.pool)) {
       const routes = ofPool.map(({ host, path }) => ({ host, ...(path && { path }) }))
       const settings = { ...reading.servers.find(server => server.pool === pool)?.settings }
-      const site = { container: name.slice(0, 64), ...(pool && { pool }), routes, settings }
-      if (sites.has(siteKey(site)) || routes.length > routesLeft) continue
-      if (!LabeledSite.safeParse(site).success) continue // balancers would refuse all sites of this host
-      sites.set(siteKey(site), site)
+      const group = { container: name.slice(0, 64), ...(pool && { pool }), routes, settings }
+      if (groups.has(groupKey(group)) || routes.length > routesLeft) continue
+      if (!RouteGroup.safeParse(group).success) continue // balancers would refuse all routes of this host
+      groups.set(groupKey(group), group)
       routesLeft -= routes.length
     }
-  return [...sites.values()]
+  return [...groups.values()]
 }
 
-/** Containers with the same key are replicas of one site, on whichever member they run. */
-export function siteKey({ pool = '', routes }: LabeledSite): string {
+/** Containers with the same key are replicas of each other, on whichever member they run. */
+export function groupKey({ pool = '', routes }: RouteGroup): string {
   return [pool, ...routes.map(routeKey).sort()].join(' ')
 }
 
-/** Returns the value of the tag that tells balancers to ask for new sites. `?`: they keep what they have. */
-export function sitesTag(sites: readonly LabeledSite[] | undefined): string | undefined {
-  if (sites === undefined) return '?'
-  if (sites.length === 0) return undefined
-  const texts = sites.map(site => JSON.stringify([site.container, siteKey(site), site.settings]))
+/** Returns the value of the tag that tells balancers to ask for new routes. `?`: they keep what they have. */
+export function routesTag(groups: readonly RouteGroup[] | undefined): string | undefined {
+  if (groups === undefined) return '?'
+  if (groups.length === 0) return undefined
+  const texts = groups.map(group => JSON.stringify([group.container, groupKey(group), group.settings]))
   return createHash('sha256').update(texts.sort().join()).digest('hex').slice(0, 6)
 }
 
-/** The sites that labels on all members ask for, in the order in which this balancer has learned them. */
-export class Sites {
-  readonly #file: SitesFile
+/** The routes that labels on all members ask for, in the order in which this balancer has learned them. */
+export class RouteClaims {
+  readonly #file: JsonFile
   readonly #log: Log
   readonly #changes: Listeners
-  #claims: readonly Claim[] = []
+  #claims: readonly RouteClaim[] = []
   #formerHosts: readonly string[] = []
 
-  constructor(file: SitesFile, log: Log) {
+  constructor(file: JsonFile, log: Log) {
     this.#file = file
     this.#log = log
-    this.#changes = new Listeners('sites', log)
+    this.#changes = new Listeners('routes', log)
   }
 
-  /** Reads the sites of the previous agent. They stay until their members tell others. Never throws. */
+  /** Reads the routes of the previous agent. They stay until their members tell others. Never throws. */
   async load(): Promise<void> {
     try {
       const saved = Saved.optional().parse(await this.#file.read())
@@ -87,7 +87,7 @@ export class Sites {
     } catch (failure) {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot read the sites of containers; looking for them again',
+        'cannot read the routes of containers; looking for them again',
       )
     }
   }
@@ -97,7 +97,7 @@ export class Sites {
   }
 
   /** The first claim comes first. */
-  get claims(): readonly Claim[] {
+  get claims(): readonly RouteClaim[] {
     return this.#claims
   }
 
@@ -106,20 +106,20 @@ export class Sites {
     return this.#formerHosts
   }
 
-  of(member: string): Claim[] {
+  of(member: string): RouteClaim[] {
     return this.#claims.filter(claim => claim.member === member)
   }
 
-  /** Replaces the sites of a member. Logs invalid ones, and changes nothing then. */
+  /** Replaces the routes of a member. Logs invalid ones, and changes nothing then. */
   set(member: string, given: unknown = []): void {
-    const sites = LabeledSites.safeParse(given).data
-    if (sites === undefined)
-      return this.#log.warn({ member }, 'a member has sent invalid sites; its earlier ones stay')
-    if (sitesTag(sites) === sitesTag(this.of(member))) return
-    // A site keeps its place as long as one of its replicas exists.
-    const places = [...new Set(this.#claims.map(siteKey))]
+    const groups = RouteGroups.safeParse(given).data
+    if (groups === undefined)
+      return this.#log.warn({ member }, 'a member has sent invalid routes; its earlier ones stay')
+    if (routesTag(groups) === routesTag(this.of(member))) return
+    // A group keeps its place as long as one of its replicas exists.
+    const places = [...new Set(this.#claims.map(groupKey))]
     const others = this.#claims.filter(claim => claim.member !== member)
-    const byKey = groupBy([...others, ...sites.map(site => ({ ...site, member }))], siteKey)
+    const byKey = groupBy([...others, ...groups.map(group => ({ ...group, member }))], groupKey)
     this.#claims = [...new Set([...places, ...byKey.keys()])].flatMap(key => byKey.get(key) ?? [])
     this.#save()
     this.#changes.notify()
@@ -138,7 +138,7 @@ export class Sites {
     this.#file.write(saved).catch((failure: unknown) => {
       this.#log.warn(
         { reason: messageOf(failure) },
-        'cannot save the sites of containers, but they are in force',
+        'cannot save the routes of containers, but they are in force',
       )
     })
   }

@@ -1,9 +1,9 @@
-import { hasCode, JobQueue, readRegularFile, writeFileAtomic } from '../../../base/index.ts'
+import { hasCode, JobQueue, readRegularFile, writeFileAtomic } from '../../base/index.ts'
 
 const FILE_BYTES_MAX = 4 * 2 ** 20
 
-/** Keeps the sites that labels of containers ask for, so that the agent's next start does not remove them. */
-export class SitesFile {
+/** Keeps a value for the agent's next start. */
+export class JsonFile {
   readonly #path: string
   readonly #writes = new JobQueue()
 

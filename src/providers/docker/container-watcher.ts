@@ -25,7 +25,7 @@ import type { AgentConfig } from '../../config/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import { readContainer } from './read-container.ts'
 import type { LabeledServer, LabelProblem, Reading } from './reading.ts'
-import { type LabeledSite, sitesOf } from './sites.ts'
+import { type RouteGroup, routeGroupsOf } from './route-claims.ts'
 
 /** Finds what events have not told. */
 const LOOK_AT_LEAST_EVERY_MS = 60_000
@@ -82,24 +82,24 @@ interface FoundContainer {
 }
 
 /** Finds the containers of this host. Resolves when those that are ready are known, at the latest after a second. */
-export async function startDiscovery(
+export async function watchContainers(
   { docker, cluster, balancer }: Pick<AgentConfig, 'docker' | 'cluster' | 'balancer'>,
   deps: Deps,
   scope: Scope,
-): Promise<Discovery> {
+): Promise<ContainerWatcher> {
   const { addr } = advertisedAddress(cluster.bind, cluster.advertise, 0)
   const host = { ip: ipFromBytes(addr) ?? cluster.bind.ip, hasBalancer: balancer !== undefined }
   const log = componentLog(deps.log, 'containers')
-  const discovery = new Discovery(new Engine(docker.socket), host, { ...deps, log })
-  await discovery.start(scope)
-  return discovery
+  const watcher = new ContainerWatcher(new Engine(docker.socket), host, { ...deps, log })
+  await watcher.start(scope)
+  return watcher
 }
 
 /**
  * Watches the containers of this host that others have started, for example by `docker run`. Their labels say which
  * requests they want. If the engine does not answer, the last known containers stay.
  */
-export class Discovery {
+export class ContainerWatcher {
   readonly #engine: Engine
   readonly #host: Host
   readonly #deps: Deps
@@ -175,20 +175,20 @@ export class Discovery {
   }
 
   /**
-   * Returns the sites of all containers. Also of those that have stopped, so that requests wait for the next start.
+   * Returns the routes of all containers. Also of those that have stopped, so that requests wait for the next start.
    * Undefined: the engine has not answered yet.
    */
-  sites(): LabeledSite[] | undefined {
-    return this.#sitesOf(this.#found)
+  routes(): RouteGroup[] | undefined {
+    return this.#routeGroupsOf(this.#found)
   }
 
-  /** Like `sites`, but only of containers with a published port, for the balancers of other hosts. */
-  publishedSites(): LabeledSite[] | undefined {
-    return this.#sitesOf(this.#found.filter(({ hasPublishedPort }) => hasPublishedPort))
+  /** Like `routes`, but only of containers with a published port, for the balancers of other hosts. */
+  publishedRoutes(): RouteGroup[] | undefined {
+    return this.#routeGroupsOf(this.#found.filter(({ hasPublishedPort }) => hasPublishedPort))
   }
 
-  #sitesOf(found: readonly FoundContainer[]): LabeledSite[] | undefined {
-    return this.#hasLooked ? sitesOf(found) : undefined
+  #routeGroupsOf(found: readonly FoundContainer[]): RouteGroup[] | undefined {
+    return this.#hasLooked ? routeGroupsOf(found) : undefined
   }
 
   warnings(): Warning[] {

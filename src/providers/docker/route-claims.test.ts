@@ -1,13 +1,13 @@
-/** Which sites a balancer takes from labels, and where a request goes then. */
+/** Which routes a balancer takes from labels, and where a request goes then. */
 import { expect, test } from 'vitest'
 import { silentLog } from '../../base/index.ts'
 import { balancer } from '../../haproxy/config/schema.ts'
 import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
-import type { SitesFile } from './drivers/sites-file.ts'
+import type { JsonFile } from '../drivers/json-file.ts'
 import { toSentence } from '../../messages/to-sentence.ts'
 import { admit, isAdmitted } from './admission.ts'
 import { readContainer } from './read-container.ts'
-import { Sites, sitesOf } from './sites.ts'
+import { RouteClaims, routeGroupsOf } from './route-claims.ts'
 
 type Containers = Record<string, Record<string, string>>
 
@@ -21,31 +21,31 @@ const traefik = (service: string, rule: string, more = {}) => ({
   ...more,
 })
 
-/** The balancer `lb`. Its file of sites is in memory. */
+/** The balancer `lb`. Its file of routes is in memory. */
 function balancerWith(given: object) {
   const own = balancer.parse(given)
   let saved: unknown
   const file = { read: async () => saved, write: async (value: unknown) => void (saved = value) }
-  let sites = new Sites(file as SitesFile, silentLog)
+  let routes = new RouteClaims(file as JsonFile, silentLog)
   const admission = () => {
-    const { claims, formerHosts } = sites
+    const { claims, formerHosts } = routes
     const guests = { self: 'lb', dashboardHost: 'ops.own.org', refusedByHaproxy: new Map() }
     const found = admit(own, { ...guests, claims, formerHosts })
-    sites.remember(found.hosts)
+    routes.remember(found.hosts)
     return found
   }
   return {
-    tell: (member: string, told: unknown) => sites.set(member, told),
+    tell: (member: string, told: unknown) => routes.set(member, told),
     run(member: string, containers: Containers) {
       const readings = Object.entries(containers).map(([name, labels]) => {
         return { name, reading: readContainer({ name, labels, env: {}, ports: [80] }) }
       })
-      sites.set(member, sitesOf(readings))
+      routes.set(member, routeGroupsOf(readings))
       admission()
     },
     async restart() {
-      sites = new Sites(file as SitesFile, silentLog)
-      await sites.load()
+      routes = new RouteClaims(file as JsonFile, silentLog)
+      await routes.load()
     },
     /** Returns the container that gets a request, or else the pool. */
     targetOf(name: string, path = '/') {
@@ -220,7 +220,7 @@ test.each([
   expect(lb.refusals()).toEqual([expect.stringMatching(/^container bad on web-1 gets no requests/)])
 })
 
-test('invalid sites of another agent change nothing', () => {
+test('invalid routes of another agent change nothing', () => {
   const lb = balancerWith({ labels: { hosts: '*' } })
   lb.run('web-1', { shop: host('a.org') })
   for (const wrong of [null, {}, [null], [{ container: 'x', routes: [{ host: 'a\n' }], settings: {} }]])
