@@ -1,5 +1,5 @@
 import { numberParam, QueryError, subjectParam, textParam } from './query.ts'
-import type { Verdict } from './site.ts'
+import type { Verdict } from './report.ts'
 
 /**
  * Kinds of journal records. `receipt`: HAProxy was changed. `check`: HAProxy's health checks

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { metricsText } from './metrics.ts'
-import type { SiteReport, SiteServer } from './site.ts'
+import type { SiteReport, SiteServer } from './report.ts'
 
 const server = (name: string, state: SiteServer['state']) => ({
   id: name,

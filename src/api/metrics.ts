@@ -1,5 +1,5 @@
 /** The site in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
-import type { Harm, SiteMoment, SiteReport, TrafficHistory } from './site.ts'
+import type { Harm, SiteMoment, SiteReport, TrafficHistory } from './report.ts'
 
 /** A sample without a value is left out. */
 type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]

@@ -6,7 +6,7 @@ import { parseHistoryQuery, timeParam } from './history.ts'
 import { parseLogQuery } from './logs.ts'
 import { metricsText } from './metrics.ts'
 import { filterParam, numberParam, QueryError, reasonParam, subjectParam, textParam } from './query.ts'
-import type { SiteBackend } from './site.ts'
+import type { SiteBackend } from './report.ts'
 import type { ApiBackend } from './status.ts'
 
 export interface ApiResponse {

@@ -5,7 +5,7 @@ import type { ConfigurationCommands } from './plan.ts'
 import type { ReleaseCommands } from './release.ts'
 import type { HistoryQuery, HistoryPage, HistoryPools } from './history.ts'
 import type { LogPage, LogQuery } from './logs.ts'
-import type { HostReport, SiteBackend, Verdict } from './site.ts'
+import type { HostReport, SiteBackend, Verdict } from './report.ts'
 import type { WhyReport, FindingReport } from './why.ts'
 
 export interface AgentStatus {

@@ -1,6 +1,6 @@
 import { computed } from '@preact/signals'
 import type { Verdict } from '../api/index.ts'
-import { headlineOf } from '../api/site.ts'
+import { headlineOf } from '../api/report.ts'
 import { type Contact, contact, liveSite, nowMs, past, refusal } from './state.ts'
 import { clock } from './words.ts'
 

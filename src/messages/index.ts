@@ -16,7 +16,7 @@ export {
   toBalancerProblem,
   type Warning,
 } from './codes.ts'
-export { type CheckCode, CHECKS, type Code, FINDINGS, type Sentence } from './table.ts'
+export { type CheckCode, CHECKS, type Code, FINDINGS, type Sentence } from './sentences.ts'
 export {
   fillTemplate,
   joinNames,

@@ -3,7 +3,7 @@ import { formatAge, formatCount, type Log, type LogFields } from '../base/index.
 import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
 import type { GuardReport } from '../pool/index.ts'
 import type { CodedMessage } from './codes.ts'
-import { DRIFTS, GUARDS, REASONS, type Sentence, SETTINGS } from './table.ts'
+import { DRIFTS, GUARDS, REASONS, type Sentence, SETTINGS } from './sentences.ts'
 
 /** Matches the alerts at the end of HAProxy's output, which only say that there were errors. */
 const ALERT_SUMMARY = /: (Fatal errors|Error\(s\)) found in configuration/

@@ -11,8 +11,8 @@ import {
   WIDE,
 } from '../../lab/harness/browser.ts'
 import { eventually } from '../../lab/harness/parts.ts'
-import { ScriptedSite } from './support/scripted-site.ts'
-import { NOW_MS, SITES } from './support/sites.ts'
+import { ScriptedSite } from './support/scripted-agent.ts'
+import { NOW_MS, SITES } from './support/reports.ts'
 
 const VIEWS = {
   light: { ...WIDE, colorScheme: 'light' },

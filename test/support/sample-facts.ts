@@ -17,7 +17,7 @@ import {
   GUARDS,
   REASONS,
   SETTINGS,
-} from '../../src/messages/table.ts'
+} from '../../src/messages/sentences.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString()

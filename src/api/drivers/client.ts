@@ -5,7 +5,7 @@ import type { HistoryPage, HistoryPools } from '../history.ts'
 import type { LogPage } from '../logs.ts'
 import type { ApplyReport, GenerationReport, PlanReport } from '../plan.ts'
 import type { ReleaseReport } from '../release.ts'
-import type { HostReport, SiteMoment, TrafficHistory, Verdict } from '../site.ts'
+import type { HostReport, SiteMoment, TrafficHistory, Verdict } from '../report.ts'
 import type {
   AgentStatus,
   DrainList,

@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { open, send } from '../../../lab/harness/keys.ts'
 import { eventually } from '../../../lab/harness/parts.ts'
-import type { SiteEvent } from '../site.ts'
+import type { SiteEvent } from '../report.ts'
 import type { ApiBackend } from '../status.ts'
 import { Streams } from './streams.ts'
 

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http'
 import { hideSecretsInJson, messageOf } from '../../base/index.ts'
 import { siteOf, STARTING } from '../routes.ts'
-import type { SiteBackend } from '../site.ts'
+import type { SiteBackend } from '../report.ts'
 import type { ApiBackend } from '../status.ts'
 import { sendError } from './send.ts'
 

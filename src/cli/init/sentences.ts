@@ -1,6 +1,6 @@
 const BALANCER_KEY = 'It is in /etc/muster/muster.yaml of the other balancers, at balancer_key'
 
-/** A sentence for each code of `plan.ts`, in the form of `messages/table.ts`. */
+/** A sentence for each code of `plan.ts`, in the form of `messages/sentences.ts`. */
 export const PROBLEMS = {
   configured:
     '/etc/muster/muster.yaml exists. To change what this host does, edit it and run: muster apply. To begin anew, add --force; the old file is kept as muster.yaml.old',

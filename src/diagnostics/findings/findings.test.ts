@@ -31,7 +31,7 @@ import {
   withFacts,
   withRandomSentences,
 } from '../../../test/support/sample-facts.ts'
-import { FINDINGS } from '../../messages/table.ts'
+import { FINDINGS } from '../../messages/sentences.ts'
 import { sentenceOf } from './sentence.ts'
 
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const

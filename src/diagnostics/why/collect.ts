@@ -19,7 +19,7 @@ import { localFacts } from './local-facts.ts'
 import { ASK_ALL_MAX, canBeAsked } from './other-agents.ts'
 import { askAgents, EVERYTHING } from './query.ts'
 import type { Sources } from './sources.ts'
-import { matchesMember, nameInJournal } from './subject.ts'
+import { matchesMember, nameInJournal } from './search-term.ts'
 
 const PROBE_MS = 1_500
 /** Time limit for reading drains, journal or files. The API's client waits 10 s in total. */

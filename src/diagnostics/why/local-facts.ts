@@ -14,7 +14,7 @@ import type { AgentFacts, ProbeFacts, PoolFacts, ServerFacts, ServiceFacts } fro
 import { RECENT_MS } from '../findings/rules.ts'
 import { toSentence } from '../../messages/index.ts'
 import type { Sources } from './sources.ts'
-import { matchesServer } from './subject.ts'
+import { matchesServer } from './search-term.ts'
 
 const PROBES_MAX = 8
 const BODY_LENGTH_MAX = 200

@@ -6,7 +6,7 @@ import type { ServiceStatus } from '../../supervisor/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { evidenceOf } from './evidence.ts'
 import { OtherAgents } from './other-agents.ts'
-import { quickReport, whyReport } from './report.ts'
+import { quickReport, whyReport } from './why.ts'
 import type { Sources } from './sources.ts'
 import { SERVER, withFacts, withRandomSentences } from '../../../test/support/sample-facts.ts'
 

@@ -15,7 +15,7 @@ import { EXISTENCE_RECORD_KINDS, sentenceOf } from '../findings/sentence.ts'
 import { collectFacts } from './collect.ts'
 import { evidenceOf } from './evidence.ts'
 import type { Sources } from './sources.ts'
-import { nameInJournal } from './subject.ts'
+import { nameInJournal } from './search-term.ts'
 
 const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4

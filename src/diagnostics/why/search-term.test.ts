@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { SerfMember } from '../../serf/index.ts'
-import { matchesMember, matchesServer, nameInJournal } from './subject.ts'
+import { matchesMember, matchesServer, nameInJournal } from './search-term.ts'
 
 const SERVER = { pool: 'web', name: 'web-2:3001', ip: '10.0.0.7', port: 3001 }
 

@@ -10,7 +10,7 @@ import type {
   SiteReport,
   TrafficSample,
 } from '../../../src/api/index.ts'
-import { BAD_TEXT, NOW_MS, SITES } from './sites.ts'
+import { BAD_TEXT, NOW_MS, SITES } from './reports.ts'
 
 const PAGE = new URL('../../../dist/page.html.br', import.meta.url)
 const HOST: HostReport = {

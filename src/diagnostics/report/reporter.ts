@@ -33,7 +33,7 @@ import { type BalancerHarm, HarmTracker, NO_HARM, rankOf } from './harm.ts'
 import { OnHarm } from './on-harm.ts'
 import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
 import { Past } from './past.ts'
-import * as report from './report.ts'
+import * as report from './parts.ts'
 import { headlineTroubles, isStarting, type Trouble, troublesOf, withoutEffects } from './troubles.ts'
 import { verdictOf } from './verdict.ts'
 
