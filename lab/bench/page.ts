@@ -50,14 +50,14 @@ export async function pageTable(bench: Bench): Promise<void> {
   })
   bench.note('the dashboard')
   const ours = await costOf(browser, `http://127.0.0.1:737/#code=${secret}`, '.dots button', agentPid)
-  const { traffic } = await apiRequest(join(directory, 'lb/a.sock'), 'GET /v1/site')
+  const { traffic } = await apiRequest(join(directory, 'lb/a.sock'), 'GET /v1/report')
   bench.note("HAProxy's page")
   const theirs = await costOf(browser, `http://${chain.ip(1)}:1936/`, 'tr.backend', agentPid)
   await load.end('SIGKILL')
 
   console.log(
     head(
-      `a page, ${SERVERS} servers, ${Math.round(traffic?.site.requests ?? 0)} requests/s`,
+      `a page, ${SERVERS} servers, ${Math.round(traffic?.total.requests ?? 0)} requests/s`,
       'HAProxy',
     ),
   )

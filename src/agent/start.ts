@@ -10,7 +10,7 @@ import {
   askForVerdict,
   loadReport,
   OtherAgents,
-  type Site,
+  type Reporter,
   type Sources,
   whyReport,
 } from '../diagnostics/index.ts'
@@ -171,7 +171,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   const drains = new OperatorDrains({ clock, serf })
   const deploys = scope.use(new Deploys({ clock, log, journal }))
   const hostMeter = new HostMeter({ clock, stateDir: state_dir, supervisor, containers })
-  let site: Site | undefined // its warnings are among its own sources
+  let reporter: Reporter | undefined // its warnings are among its own sources
   const agent = new Agent({
     node,
     configuring,
@@ -183,7 +183,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     services,
     balancing,
     journalWriter,
-    endReports: why => site?.end(why),
+    endReports: why => reporter?.end(why),
   })
 
   let addressWarnings: ReturnType<typeof followAddress> | undefined
@@ -208,7 +208,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
       ...certificateWarnings(reportDeps),
       ...rpcWarnings(config),
       ...(addressWarnings?.() ?? []),
-      ...(site?.warnings() ?? []),
+      ...(reporter?.warnings() ?? []),
     ],
     certificates: () => certificateMessages(reportDeps),
     // After a shutdown of gossip, no balancer can be asked.
@@ -222,15 +222,15 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
   if (balancing !== undefined) {
     const followDeps = { clock, log, serf, containers, configuring, askNode: keyring && askNode }
     followRoutes(routes, followDeps, scope)
-    const { Site } = await loadReport()
-    site = new Site({
+    const { Reporter } = await loadReport()
+    reporter = new Reporter({
       ...{ sources, balancing, supervisor, journal },
       config: () => configuring.inForce,
       canAskOthers: keyring !== undefined && config.api.peer_port !== false,
       deploys: () => deploys.jobs(),
     })
-    await site.start(scope)
-    scope.defer(deploys.onChange(() => site?.wake()))
+    await reporter.start(scope)
+    scope.defer(deploys.onChange(() => reporter?.wake()))
   }
   if (gossip !== undefined) {
     pingBalancers(gossip, deps, scope)
@@ -241,8 +241,8 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     askNode,
     configuring,
     keys: dashboard.commands(serf, balancing),
-    site,
-    verdict: () => site?.verdict() ?? askForVerdict({ serf, clock }),
+    reporter,
+    verdict: () => reporter?.verdict() ?? askForVerdict({ serf, clock }),
     ...drainCommands({ node, clock, log, drains, journal, balancer: balancing }),
     restart: async ({ service, user }) => services.restart(service, user),
     rollout: service => services.rollout(service),
@@ -261,7 +261,7 @@ export async function startAgent(loaded: AgentConfig, deps: AgentDeps): Promise<
     status: () => statusOf({ node, pid, serf, supervisor, balancing, sources }),
     members: async () => serf.members().map(memberReport),
     events: (since, waitMs) => events.after(since, waitMs),
-    history: query => historyOf(journal, query, site?.past),
+    history: query => historyOf(journal, query, reporter?.past),
     logs: query => logsOf({ node, clock, supervisor, balancer: balancing?.balancer }, query),
     why: subject => whyReport(sources, subject),
     handover: async () => {

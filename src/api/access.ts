@@ -39,7 +39,7 @@ export interface KeyCommands {
 }
 
 const READING = [
-  ...['site', 'traffic', 'stream', 'harm', 'why', 'logs', 'host', 'history', 'status', 'members'],
+  ...['report', 'traffic', 'stream', 'harm', 'why', 'logs', 'host', 'history', 'status', 'members'],
   ...['version', 'events', 'drains', 'rollout'],
 ].map(name => `GET /v1/${name}`)
 
@@ -60,7 +60,7 @@ const RIGHTS: Readonly<Record<Role, ReadonlySet<string>>> = {
 
 const COMMAND_CHARACTERS_MAX = 200
 
-/** Returns why a role may not send a request. @param endpoint such as `GET /v1/site` */
+/** Returns why a role may not send a request. @param endpoint such as `GET /v1/report` */
 export function roleRefusal(role: Role, endpoint: string): string | undefined {
   if (RIGHTS[role].has(endpoint)) return undefined
   if (role === 'metrics') return 'this key is only for GET /metrics'

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { metricsText } from './metrics.ts'
-import type { SiteReport, SiteServer } from './report.ts'
+import type { HealthReport, ReportServer } from './report.ts'
 
-const server = (name: string, state: SiteServer['state']) => ({
+const server = (name: string, state: ReportServer['state']) => ({
   id: name,
   name,
   state,
@@ -10,17 +10,17 @@ const server = (name: string, state: SiteServer['state']) => ({
   note: '',
 })
 
-function samplesOf(changes: Partial<SiteReport>): string[] {
-  const site: SiteReport = {
+function samplesOf(changes: Partial<HealthReport>): string[] {
+  const report: HealthReport = {
     ...{ node: 'lb-1', hears: { alive: 2, all: 3 }, addresses: [], balancers: [] },
     ...{ problems: [], pools: [], routes: [], jobs: [], changes: [] },
     verdict: { harm: 'reserve', trouble: '', users: '', detail: '' },
     ...changes,
   }
   const web = { requests: 20, failed: 0, waiting: 3, answerMs: 12 }
-  const traffic = { atMs: 0, site: web, pools: { web }, balancers: {} }
+  const traffic = { atMs: 0, total: web, pools: { web }, balancers: {} }
   const history = { seconds: [], hour: [], totals: { web: { requests: 900, failed: 4 } } }
-  return metricsText({ atMs: 0, site, traffic }, history)
+  return metricsText({ atMs: 0, report, traffic }, history)
     .split('\n')
     .filter(line => line.startsWith('muster_'))
 }

@@ -1,5 +1,5 @@
 /** The site in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
-import type { Harm, SiteMoment, SiteReport, TrafficHistory } from './report.ts'
+import type { Harm, ReportMoment, HealthReport, TrafficHistory } from './report.ts'
 
 /** A sample without a value is left out. */
 type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
@@ -8,18 +8,18 @@ const HARM_LEVELS: Readonly<Record<Harm, number>> = { none: 0, reserve: 1, users
 const SERVER_STATES = ['ready', 'drained', 'draining', 'out'] as const
 
 /** Answers `GET /metrics`. No label holds a sentence, because each new text would be a new series. */
-export function metricsText({ site, traffic }: SiteMoment, { totals }: TrafficHistory): string {
+export function metricsText({ report, traffic }: ReportMoment, { totals }: TrafficHistory): string {
   const totalOf = new Map(Object.entries(totals))
   const figuresOf = new Map(Object.entries(traffic?.pools ?? {}))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
-    site.pools.map(({ name }) => [{ pool: name }, value(name)])
+    report.pools.map(({ name }) => [{ pool: name }, value(name)])
   // A host name can have several certificates. The one that ends first must be the last sample.
-  const latestEndFirst = site.routes.toSorted(
+  const latestEndFirst = report.routes.toSorted(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
   return [
     metric('harm', '0: all is well. 1: something needs a look. 2: users are affected.', [
-      [{}, HARM_LEVELS[site.verdict.harm]],
+      [{}, HARM_LEVELS[report.verdict.harm]],
     ]),
     metric(
       'requests_total',
@@ -41,9 +41,9 @@ export function metricsText({ site, traffic }: SiteMoment, { totals }: TrafficHi
       'Mean time to the first byte. Absent with less than 10 requests a second.',
       byPool(pool => toSeconds(figuresOf.get(pool)?.answerMs)),
     ),
-    ...serverMetrics(site),
-    metric('members', 'Members that this balancer should hear.', [[{}, site.hears.all]]),
-    metric('members_alive', 'Members that this balancer hears.', [[{}, site.hears.alive]]),
+    ...serverMetrics(report),
+    metric('members', 'Members that this balancer should hear.', [[{}, report.hears.all]]),
+    metric('members_alive', 'Members that this balancer hears.', [[{}, report.hears.alive]]),
     metric(
       'certificate_end_timestamp_seconds',
       'The Unix time at which the certificate of a host name ends.',
@@ -52,7 +52,7 @@ export function metricsText({ site, traffic }: SiteMoment, { totals }: TrafficHi
   ].join('')
 }
 
-function serverMetrics({ pools }: SiteReport): string[] {
+function serverMetrics({ pools }: HealthReport): string[] {
   const byState = pools.flatMap(({ name: pool, servers }) =>
     SERVER_STATES.map(
       (state): Sample => [{ pool, state }, servers.filter(one => one.state === state).length],

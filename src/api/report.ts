@@ -30,7 +30,7 @@ export function headlineOf({ harm, trouble, users }: Verdict): string {
 }
 
 /** All that the dashboard shows, except figures of traffic. */
-export interface SiteReport {
+export interface HealthReport {
   /** The settings `dashboard.name` and `dashboard.colour`. */
   readonly name?: string | undefined
   readonly colour?: string | undefined
@@ -40,27 +40,27 @@ export interface SiteReport {
   readonly hears: { readonly alive: number; readonly all: number }
   readonly verdict: Verdict
   /** The next step for the trouble of the headline. */
-  readonly next?: SiteStep | undefined
+  readonly next?: ReportStep | undefined
   /** The troubles that the headline does not name, each with its cause. The worst is first. At most 20. */
   readonly problems: readonly { readonly sentence: string; readonly server?: string | undefined }[]
   /** The addresses on which this balancer takes requests, such as `:443`. */
   readonly addresses: readonly string[]
   /** This node is first. */
-  readonly balancers: readonly SiteBalancer[]
-  readonly pools: readonly SitePool[]
-  readonly routes: readonly SiteRoute[]
-  readonly jobs: readonly SiteJob[]
+  readonly balancers: readonly ReportBalancer[]
+  readonly pools: readonly ReportPool[]
+  readonly routes: readonly ReportRoute[]
+  readonly jobs: readonly ReportJob[]
   /** The changes of the last hour, but at least the last five. The newest is first. At most 50. */
-  readonly changes: readonly SiteChange[]
+  readonly changes: readonly ReportChange[]
 }
 
-export interface SiteStep {
+export interface ReportStep {
   /** For example `Read its log.` */
   readonly advice: string
   readonly command?: string | undefined
 }
 
-export interface SiteBalancer {
+export interface ReportBalancer {
   readonly name: string
   /** A trouble of the balancer itself, in a few words. */
   readonly problem?: string | undefined
@@ -68,13 +68,13 @@ export interface SiteBalancer {
   readonly isDown?: boolean
 }
 
-export interface SitePool {
+export interface ReportPool {
   readonly name: string
   /** Sorted by name. A server that has crashed stays in the list. */
-  readonly servers: readonly SiteServer[]
+  readonly servers: readonly ReportServer[]
 }
 
-export interface SiteServer {
+export interface ReportServer {
   /** Pool, member and port, such as `web/web-2:3000`. Only `port: auto` changes it. */
   readonly id: string
   /** The name for `muster why` and `muster drain`. */
@@ -101,7 +101,7 @@ export interface SiteServer {
 }
 
 /** Where requests for a host name and a path go. */
-export interface SiteRoute {
+export interface ReportRoute {
   /** Absent: all other names. */
   readonly host?: string | undefined
   readonly path?: string | undefined
@@ -110,7 +110,7 @@ export interface SiteRoute {
 }
 
 /** A drain, a restart or a deploy that runs now. */
-export interface SiteJob {
+export interface ReportJob {
   /** For example `Draining api-2`. */
   readonly title: string
   /** For example `3 requests left` or `1 of 4 hosts done`. */
@@ -118,10 +118,10 @@ export interface SiteJob {
   /** From 0 to 1. Absent: not known. */
   readonly progress?: number | undefined
   /** Absent if the job cannot be stopped. */
-  readonly stop?: SiteAction | undefined
+  readonly stop?: ReportAction | undefined
 }
 
-export interface SiteAction {
+export interface ReportAction {
   /** The text of the button. */
   readonly label: string
   /** The same action on the command line. */
@@ -131,7 +131,7 @@ export interface SiteAction {
   readonly path: string
 }
 
-export interface SiteChange {
+export interface ReportChange {
   readonly atMs: number
   /** Repeats are folded, such as `web-2 crashed, 4 times`. */
   readonly what: string
@@ -154,7 +154,7 @@ export interface Figures {
 /** The traffic of this balancer. */
 export interface TrafficSample {
   readonly atMs: number
-  readonly site: Figures
+  readonly total: Figures
   readonly pools: Readonly<Record<string, Figures>>
   /** By `id`. In large pools they are read less often. Absent: the last ones still hold. */
   readonly servers?: Readonly<Record<string, Figures>> | undefined
@@ -172,18 +172,18 @@ export interface TrafficHistory {
   readonly totals: Readonly<Record<string, { readonly requests: number; readonly failed: number }>>
 }
 
-/** Answers `GET /v1/site`, for now or for the parameter `at`. */
-export interface SiteMoment {
+/** Answers `GET /v1/report`, for now or for the parameter `at`. */
+export interface ReportMoment {
   readonly atMs: number
-  readonly site: SiteReport
+  readonly report: HealthReport
   /** With `servers`. Absent if nothing was measured then. */
   readonly traffic?: TrafficSample | undefined
 }
 
-/** The server-sent events of `GET /v1/stream`: `event` and `data`. The first one is `site`. */
-export type SiteEvent =
+/** The server-sent events of `GET /v1/stream`: `event` and `data`. The first one is `report`. */
+export type ReportEvent =
   /** At each change. */
-  | { readonly event: 'site'; readonly data: SiteMoment }
+  | { readonly event: 'report'; readonly data: ReportMoment }
   /** Each second. */
   | { readonly event: 'traffic'; readonly data: TrafficSample }
   /** The agent ends. With `handover`, HAProxy keeps running and another agent will follow. */
@@ -215,10 +215,10 @@ export interface HostReport {
 }
 
 /** Provides the data of the site. Only balancers have it. */
-export interface SiteBackend {
+export interface ReportBackend {
   /** @param atMs default: now. @throws NotFoundError if nothing is known of that time */
-  moment(atMs?: number): Promise<SiteMoment>
+  moment(atMs?: number): Promise<ReportMoment>
   traffic(): TrafficHistory
-  /** Calls `listener` at once with `site`, then with each event. @returns a function that ends this */
-  watch(listener: (event: SiteEvent) => void): () => void
+  /** Calls `listener` at once with `report`, then with each event. @returns a function that ends this */
+  watch(listener: (event: ReportEvent) => void): () => void
 }

@@ -6,7 +6,7 @@ import { parseHistoryQuery, timeParam } from './history.ts'
 import { parseLogQuery } from './logs.ts'
 import { metricsText } from './metrics.ts'
 import { filterParam, numberParam, QueryError, reasonParam, subjectParam, textParam } from './query.ts'
-import type { SiteBackend } from './report.ts'
+import type { ReportBackend } from './report.ts'
 import type { ApiBackend } from './status.ts'
 
 export interface ApiResponse {
@@ -25,10 +25,11 @@ const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
 const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
   '/v1/status': { GET: backend => backend.status() },
   '/v1/harm': { GET: async backend => ({ verdict: await backend.verdict() }) },
-  '/v1/site': { GET: (backend, query) => siteOf(backend).moment(timeParam(query, 'at')) },
-  '/v1/traffic': { GET: backend => siteOf(backend).traffic() },
+  '/v1/report': { GET: (backend, query) => reporterOf(backend).moment(timeParam(query, 'at')) },
+  '/v1/traffic': { GET: backend => reporterOf(backend).traffic() },
   '/metrics': {
-    GET: async backend => metricsText(await siteOf(backend).moment(), siteOf(backend).traffic()),
+    GET: async backend =>
+      metricsText(await reporterOf(backend).moment(), reporterOf(backend).traffic()),
   },
   '/v1/keys': {
     GET: backend => ({ keys: backend.keys.list() }),
@@ -126,7 +127,7 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
  * and restart or reject services, but cannot run other commands.
  */
 const PEER_PATHS = new Set([
-  ...['/v1/status', '/v1/version', '/v1/site', '/v1/logs', '/v1/routes'],
+  ...['/v1/status', '/v1/version', '/v1/report', '/v1/logs', '/v1/routes'],
   ...['/v1/restart', '/v1/rollout', '/v1/release', '/v1/reject', '/v1/deploy', '/v1/host'],
 ])
 
@@ -178,9 +179,9 @@ export async function respond(
 }
 
 /** @throws NotFoundError if this node is not a balancer */
-export function siteOf({ site, node }: ApiBackend): SiteBackend {
-  if (site === undefined) throw new NotFoundError(`${node} is not a balancer; ask a balancer`)
-  return site
+export function reporterOf({ reporter, node }: ApiBackend): ReportBackend {
+  if (reporter === undefined) throw new NotFoundError(`${node} is not a balancer; ask a balancer`)
+  return reporter
 }
 
 function requiredParam(query: URLSearchParams, name: string): string {

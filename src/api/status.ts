@@ -5,7 +5,7 @@ import type { ConfigurationCommands } from './plan.ts'
 import type { ReleaseCommands } from './release.ts'
 import type { HistoryQuery, HistoryPage, HistoryPools } from './history.ts'
 import type { LogPage, LogQuery } from './logs.ts'
-import type { HostReport, SiteBackend, Verdict } from './report.ts'
+import type { HostReport, ReportBackend, Verdict } from './report.ts'
 import type { WhyReport, FindingReport } from './why.ts'
 
 export interface AgentStatus {
@@ -247,7 +247,7 @@ export interface ApiBackend {
   events(since: number | undefined, waitMs: number): Promise<EventPage>
   status(): Promise<AgentStatus>
   /** Undefined if this node is not a balancer. */
-  readonly site?: SiteBackend | undefined
+  readonly reporter?: ReportBackend | undefined
   /** The headline of the site. Undefined if this node is not a balancer, and no balancer answers. */
   verdict(): Promise<Verdict | undefined>
   members(): Promise<readonly MemberReport[]>

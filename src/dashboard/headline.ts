@@ -1,7 +1,7 @@
 import { computed } from '@preact/signals'
 import type { Verdict } from '../api/index.ts'
 import { headlineOf } from '../api/report.ts'
-import { type Contact, contact, liveSite, nowMs, past, refusal } from './state.ts'
+import { type Contact, contact, liveReport, nowMs, past, refusal } from './state.ts'
 import { clock } from './words.ts'
 
 /** `unknown`: the page cannot know how the site is. */
@@ -11,19 +11,19 @@ export interface Headline extends Omit<Verdict, 'harm'> {
 
 /** The agent's verdict. Without contact, the headline says so: an old "All is well" must not stay. */
 export const liveHeadline = computed((): Headline => {
-  const site = liveSite.value
+  const report = liveReport.value
   if (refusal.value !== undefined) return unknown('This page needs a key.', '', refusal.value)
-  if (contact.value === 'live' && site) return site.verdict
-  const [trouble, advice] = lossOf(contact.value, site?.node ?? 'the balancer')
-  if (site === undefined) return unknown(trouble, '', advice)
-  const last = `At ${clock(nowMs.value)} it said: “${headlineOf(site.verdict)}”`
+  if (contact.value === 'live' && report) return report.verdict
+  const [trouble, advice] = lossOf(contact.value, report?.node ?? 'the balancer')
+  if (report === undefined) return unknown(trouble, '', advice)
+  const last = `At ${clock(nowMs.value)} it said: “${headlineOf(report.verdict)}”`
   return unknown(trouble, 'What this page shows is old.', `${last} ${advice}`)
 })
 
 export const headline = computed((): Headline => {
   if (past.value === undefined || refusal.value !== undefined) return liveHeadline.value
-  const { site, atMs, error = '' } = past.value
-  return site?.verdict ?? unknown(`Nothing is known of ${clock(atMs, nowMs.peek())}.`, '', error)
+  const { report, atMs, error = '' } = past.value
+  return report?.verdict ?? unknown(`Nothing is known of ${clock(atMs, nowMs.peek())}.`, '', error)
 })
 
 function unknown(trouble: string, users: string, detail: string): Headline {

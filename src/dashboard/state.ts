@@ -1,6 +1,6 @@
 /** All that the page knows. Times are those of the agent, because the browser's clock can be wrong. */
 import { computed, signal } from '@preact/signals'
-import type { SiteMoment, SiteReport, TrafficHistory, TrafficSample } from '../api/index.ts'
+import type { ReportMoment, HealthReport, TrafficHistory, TrafficSample } from '../api/index.ts'
 
 export const MINUTE_MS = 60_000
 export const HOUR_MS = 60 * MINUTE_MS
@@ -20,7 +20,7 @@ export const refusal = signal<string>()
 export const contact = signal<Contact>('connecting')
 /** The time of the agent's last event. */
 export const nowMs = signal(0)
-export const liveSite = signal<SiteReport>()
+export const liveReport = signal<HealthReport>()
 export const liveTraffic = signal<TrafficSample>()
 export const seconds = signal<TrafficHistory['seconds']>([])
 export const hour = signal<TrafficHistory['hour']>([])
@@ -28,7 +28,7 @@ export const hour = signal<TrafficHistory['hour']>([])
 /** The time that the user has chosen. Undefined: now. */
 export const wantedMs = signal<number>()
 /** The agent's answer about a chosen time. */
-export const past = signal<Partial<SiteMoment> & { readonly atMs: number; readonly error?: string }>()
+export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
 export const search = signal('')
 /** The `id` of the server whose card is open. */
@@ -36,31 +36,31 @@ export const opened = signal<string>()
 export const isDark = signal(false)
 export const isVisible = signal(true)
 
-export const site = computed(() => (past.value ? past.value.site : liveSite.value))
+export const report = computed(() => (past.value ? past.value.report : liveReport.value))
 export const sample = computed(() => (past.value ? past.value.traffic : liveTraffic.value))
-export const isDown = computed(() => site.value?.balancers[0]?.isDown === true)
+export const isDown = computed(() => report.value?.balancers[0]?.isDown === true)
 export const readyIds = computed(() => {
-  const servers = site.value?.pools.flatMap(pool => pool.servers) ?? []
+  const servers = report.value?.pools.flatMap(pool => pool.servers) ?? []
   return new Set(servers.filter(({ state }) => state === 'ready').map(({ id }) => id))
 })
 /** The sample can be older than the report. So this leaves out the figures that cannot be true any more. */
 export const traffic = computed((): TrafficSample | undefined => {
   if (sample.value === undefined || isDown.value) return undefined
-  const { site: all, servers } = sample.value
+  const { total: all, servers } = sample.value
   const ready = Object.entries(servers ?? {}).filter(([id]) => readyIds.value.has(id))
   return {
     ...sample.value,
-    site: readyIds.value.size > 0 ? all : { ...all, answerMs: undefined },
+    total: readyIds.value.size > 0 ? all : { ...all, answerMs: undefined },
     servers: servers && Object.fromEntries(ready),
   }
 })
 /** True in the first second of a trouble. The sample can lack a crashed server then, so the rates do not add up. */
 export const isTroubleNew = computed(() => {
-  const { harm, sinceMs = 0 } = site.value?.verdict ?? {}
+  const { harm, sinceMs = 0 } = report.value?.verdict ?? {}
   return !past.value && harm !== 'none' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
 })
 /** The class for figures of requests that fail or wait. */
-export const badClass = computed(() => (site.value?.verdict.harm === 'users' ? 'hurt' : 'look'))
+export const badClass = computed(() => (report.value?.verdict.harm === 'users' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` in whole minutes, for views that need not change each second. */
 export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)

@@ -3,7 +3,7 @@ import {
   type DeployProgress,
   NotFoundError,
   RefusedError,
-  type SiteJob,
+  type ReportJob,
 } from '../api/index.ts'
 import { type Clock, formatCount, Listeners, type Log, type Timer } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
@@ -37,7 +37,7 @@ export class Deploys implements DeployCommands, Disposable {
     this.#changes = new Listeners('deploys', deps.log)
   }
 
-  jobs(): SiteJob[] {
+  jobs(): ReportJob[] {
     return this.#running().map(({ progress }) => jobOf(progress))
   }
 
@@ -110,7 +110,7 @@ export class Deploys implements DeployCommands, Disposable {
   }
 }
 
-function jobOf(progress: DeployProgress): SiteJob {
+function jobOf(progress: DeployProgress): ReportJob {
   const { service, done, total, now, stoppedBy } = progress
   const note = `${countText(progress)}${now === '' ? '' : `, now ${now}`}`
   const job = { title: `Deploying ${service}`, note, progress: done / total }

@@ -11,8 +11,8 @@ import {
   WIDE,
 } from '../../lab/harness/browser.ts'
 import { eventually } from '../../lab/harness/parts.ts'
-import { ScriptedSite } from './support/scripted-agent.ts'
-import { NOW_MS, SITES } from './support/reports.ts'
+import { ScriptedAgent } from './support/scripted-agent.ts'
+import { NOW_MS, REPORTS } from './support/reports.ts'
 
 const VIEWS = {
   light: { ...WIDE, colorScheme: 'light' },
@@ -48,12 +48,12 @@ async function flawsOf(page: Page): Promise<string[]> {
   return [...(await axeFindings(page)), ...(isTooWide ? ['it scrolls sideways'] : [])]
 }
 
-for (const [state, site] of Object.entries(SITES))
+for (const [state, report] of Object.entries(REPORTS))
   for (const [view, options] of Object.entries(VIEWS))
     test.runIf(IS_FULL || `${state} ${view}` === 'troubles light')(
       `everybody can read the state "${state}" in the view "${view}"`,
       async () => {
-        await using agent = await ScriptedSite.start(site)
+        await using agent = await ScriptedAgent.start(report)
         await using page = await openPage(browser, agent.link(), options)
         expect(await flawsOf(page)).toEqual([])
         if (!IS_FULL || state === 'first') return
@@ -67,7 +67,7 @@ for (const [state, site] of Object.entries(SITES))
     )
 
 test('the page shows a second trouble, foreign texts as short plain text, and 200 servers as dots', async () => {
-  await using agent = await ScriptedSite.start(SITES.troubles)
+  await using agent = await ScriptedAgent.start(REPORTS.troubles)
   await using page = await openPage(browser, agent.link())
   expect(await page.locator('.problems li').allInnerTexts()).toEqual([
     'the certificate of shop.example ends in 3 days.',
@@ -79,14 +79,14 @@ test('the page shows a second trouble, foreign texts as short plain text, and 20
   )
   expect(await button(page, 'Restart').count()).toBe(0)
 
-  agent.show(SITES.bad)
+  agent.show(REPORTS.bad)
   await untilHeadline(page, '<img src=x')
   const text = await page.locator('body').innerText()
   expect(text.replace(/\s/g, '')).not.toMatch(/[\p{C}]|W{1001}/u)
   expect(await page.locator('img').count()).toBe(0)
   expect(await headlineOn(page)).toMatch(/… Users are not affected.$/)
 
-  agent.show(SITES.large)
+  agent.show(REPORTS.large)
   await untilHeadline(page, CRASHING)
   expect(await page.locator('.server b').allInnerTexts()).toEqual(['web-2', 'web-77', 'api-1'])
   expect(await page.locator('.dots button').count()).toBe(198)
@@ -95,7 +95,7 @@ test('the page shows a second trouble, foreign texts as short plain text, and 20
 test.runIf(IS_FULL)(
   'an operator finds a server, and drains it against a guard, with the keyboard alone',
   async () => {
-    await using agent = await ScriptedSite.start(SITES.well)
+    await using agent = await ScriptedAgent.start(REPORTS.well)
     await using page = await openPage(browser, agent.link())
     await page.keyboard.type('/b-3\n')
     await button(page, 'Restart').waitFor()
@@ -131,7 +131,7 @@ test.runIf(IS_FULL)(
 )
 
 test.runIf(IS_FULL)('the past is a quote without buttons, and a link can name it', async () => {
-  await using agent = await ScriptedSite.start(SITES.crashing)
+  await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, `${agent.link()}&at=${NOW_MS - 100_000}`, {
     timezoneId: 'UTC',
   })
@@ -152,7 +152,7 @@ test.runIf(IS_FULL)('the past is a quote without buttons, and a link can name it
 })
 
 test.runIf(IS_FULL)('no calm headline stays while the agent is frozen or restarts', async () => {
-  await using agent = await ScriptedSite.start(SITES.well)
+  await using agent = await ScriptedAgent.start(REPORTS.well)
   await using page = await openPage(browser, agent.link())
   const iconOf = () => page.locator('link').getAttribute('href')
   const calmIcon = await iconOf()
@@ -173,14 +173,14 @@ test.runIf(IS_FULL)('no calm headline stays while the agent is frozen or restart
     20,
   )
   agent.isFrozen = false
-  agent.show(SITES.hurt)
+  agent.show(REPORTS.hurt)
   await untilHeadline(page, 'Users are waiting. web has no server left.')
 })
 
 test.runIf(IS_FULL)(
   'a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing',
   async () => {
-    await using agent = await ScriptedSite.start(SITES.crashing)
+    await using agent = await ScriptedAgent.start(REPORTS.crashing)
     await using page = await openPage(browser, agent.link('used'))
     expect(await page.locator('main').innerText()).toMatch(/works only once.*muster dashboard/s)
     expect(await flawsOf(page)).toEqual([])
@@ -198,7 +198,7 @@ test.runIf(IS_FULL)(
       page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true })
       document.dispatchEvent(new Event('visibilitychange'))`)
     agent.isFrozen = true
-    agent.show(SITES.hurt)
+    agent.show(REPORTS.hurt)
     await setHidden(true)
     await eventually(
       () => agent.streams.size,

@@ -12,7 +12,7 @@ import { apiRequest, type HistoryPage } from '../../src/api/index.ts'
 
 const HOST = 'ops.example.test'
 const READING = [
-  '/v1/site',
+  '/v1/report',
   '/v1/status',
   '/v1/why',
   '/v1/history',
@@ -125,14 +125,14 @@ test('a key of another host is worthless, and a server says which hosts have the
 test('each role may do only its own things, and no key reaches configuration, certificates or keys', async () => {
   const [operator, viewer] = [await keyFor(lb, page), await keyFor(lb, page, 'viewer')]
   const metrics = /credentials: "(\w+)"/.exec(await tier.ask(lb, 'dashboard', '--metrics'))?.[1] ?? ''
-  for (const path of ['/v1/site', '/v1/why', '/v1/logs?service=web&node=web-1']) {
+  for (const path of ['/v1/report', '/v1/why', '/v1/logs?service=web&node=web-1']) {
     expect(await statusOf(page + path, { key: viewer }), path).toBe(200)
     expect(await statusOf(page + path, { key: metrics }), path).toBe(403)
   }
   expect(await statusOf(`${page}/v1/stream`, { key: metrics })).toBe(403)
   const scraped = await send(`${api}/metrics`, { key: metrics, headers: { host: 'lb.example.org' } })
   expect(scraped.body).toMatch(/^muster_harm \d$/m)
-  for (const name of ['certificates', 'certificates?node=web-1', 'plan', 'keys', 'site/../keys'])
+  for (const name of ['certificates', 'certificates?node=web-1', 'plan', 'keys', 'report/../keys'])
     expect(await statusOf(`${api}/v1/${name}`, { key: operator }), name).toBe(403)
   for (const name of ['apply', 'rollback', 'handover', 'reject', 'keys?role=metrics&user=x'])
     expect(await statusOf(`${api}/v1/${name}`, { method: 'POST', key: operator }), name).toBe(403)
@@ -187,7 +187,7 @@ test('connections without a key make room for a person who has one', async () =>
 test('a revoked key ends its stream, and other keys keep working', async () => {
   const [key, other] = [await keyFor(lb, page, 'viewer', 'bob'), await keyFor(lb, page)]
   const stream = await open(`${page}/v1/stream`, { key })
-  expect(String(await once(stream, 'data'))).toMatch(/^event: site\ndata: \{/)
+  expect(String(await once(stream, 'data'))).toMatch(/^event: report\ndata: \{/)
   const ended = text(stream).catch(() => 'cut off')
   await tier.ask(lb, 'dashboard', '--revoke', 'bob')
   expect(await ended).toBe('cut off')
@@ -235,7 +235,7 @@ test('a page that is open through HAProxy hears of a stop, and does not delay it
   ])
   await eventually(
     () => stream.output,
-    output => output.includes('event: site'),
+    output => output.includes('event: report'),
   )
   await tier.signal('lb', 'TERM')
   expect(await stream.exited).toBe(0) // HAProxy has not cut it off

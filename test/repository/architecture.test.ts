@@ -220,7 +220,9 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   // the agent and the commands are loaded late, one by one, so that a node loads only what it uses
   const late = wrong.filter(({ file, to }) => !(moduleOf(file) === 'cli' && moduleOf(to) === 'agent'))
   // a browser cannot load api/index.ts, so the page takes only types from there
-  const rest = late.filter(({ file, to }) => !(moduleOf(file) === 'dashboard' && to === 'api/report.ts'))
+  const rest = late.filter(
+    ({ file, to }) => !(moduleOf(file) === 'dashboard' && to === 'api/report.ts'),
+  )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 

@@ -5,7 +5,7 @@ import type { HistoryPage, HistoryPools } from '../history.ts'
 import type { LogPage } from '../logs.ts'
 import type { ApplyReport, GenerationReport, PlanReport } from '../plan.ts'
 import type { ReleaseReport } from '../release.ts'
-import type { HostReport, SiteMoment, TrafficHistory, Verdict } from '../report.ts'
+import type { HostReport, ReportMoment, TrafficHistory, Verdict } from '../report.ts'
 import type {
   AgentStatus,
   DrainList,
@@ -23,7 +23,7 @@ export interface ApiResponses {
   /** A node that is not a balancer asks the balancers. Without an answer, there is no verdict. */
   'GET /v1/harm': { readonly verdict?: Verdict | undefined }
   /** Parameters: `at` (a time in the last hour), `node`. */
-  'GET /v1/site': SiteMoment
+  'GET /v1/report': ReportMoment
   'GET /v1/traffic': TrafficHistory
   'GET /v1/members': { readonly members: readonly MemberReport[] }
   'GET /v1/version': { readonly version: string }

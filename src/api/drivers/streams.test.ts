@@ -6,26 +6,26 @@ import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { open, send } from '../../../lab/harness/keys.ts'
 import { eventually } from '../../../lab/harness/parts.ts'
-import type { SiteEvent } from '../report.ts'
+import type { ReportEvent } from '../report.ts'
 import type { ApiBackend } from '../status.ts'
 import { Streams } from './streams.ts'
 
 async function startStreams() {
-  const listeners = new Set<(event: SiteEvent) => void>()
-  const watch = (listener: (event: SiteEvent) => void) => {
+  const listeners = new Set<(event: ReportEvent) => void>()
+  const watch = (listener: (event: ReportEvent) => void) => {
     listeners.add(listener)
     return () => void listeners.delete(listener)
   }
   const streams = new Streams()
   const server = createServer((_, response) =>
-    streams.open(response, { site: { watch } } as ApiBackend),
+    streams.open(response, { reporter: { watch } } as ApiBackend),
   )
   await once(server.listen(0, '127.0.0.1'), 'listening')
   return {
     listeners,
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     emit(event: string, data: object) {
-      for (const listener of listeners) listener({ event, data } as SiteEvent)
+      for (const listener of listeners) listener({ event, data } as ReportEvent)
     },
     async [Symbol.asyncDispose]() {
       await streams[Symbol.asyncDispose]()
@@ -35,37 +35,37 @@ async function startStreams() {
 }
 
 test('the 33rd stream is refused with a sentence, until one is closed', async () => {
-  await using site = await startStreams()
-  const [first] = await Promise.all(Array.from({ length: 32 }, () => open(site.url)))
-  expect(await send(site.url)).toMatchObject({
+  await using server = await startStreams()
+  const [first] = await Promise.all(Array.from({ length: 32 }, () => open(server.url)))
+  expect(await send(server.url)).toMatchObject({
     status: 429,
     body: expect.stringContaining('close one'),
   })
   first?.destroy()
   await eventually(
-    () => open(site.url),
+    () => open(server.url),
     ({ statusCode }) => statusCode === 200,
     10,
   )
 })
 
 test('a client that does not read is cut off', async () => {
-  await using site = await startStreams()
-  await open(site.url)
-  for (let i = 0; i < 1000 && site.listeners.size > 0; i++) {
-    site.emit('site', { name: ' '.repeat(100_000) })
+  await using server = await startStreams()
+  await open(server.url)
+  for (let i = 0; i < 1000 && server.listeners.size > 0; i++) {
+    server.emit('report', { name: ' '.repeat(100_000) })
     await setImmediate()
   }
-  expect(site.listeners.size).toBe(0)
+  expect(server.listeners.size).toBe(0)
 })
 
 test('events have no secrets, and a stream ends with bye', async () => {
-  await using site = await startStreams()
-  const events = text(await open(site.url))
-  site.emit('site', { detail: 'postgres://shop:hunter2@db' })
-  site.emit('bye', { why: 'stop' })
-  site.emit('traffic', {})
+  await using server = await startStreams()
+  const events = text(await open(server.url))
+  server.emit('report', { detail: 'postgres://shop:hunter2@db' })
+  server.emit('bye', { why: 'stop' })
+  server.emit('traffic', {})
   expect(await events).toBe(
-    'event: site\ndata: {"detail":"postgres://shop:***@db"}\n\nevent: bye\ndata: {"why":"stop"}\n\n',
+    'event: report\ndata: {"detail":"postgres://shop:***@db"}\n\nevent: bye\ndata: {"why":"stop"}\n\n',
   )
 })

@@ -1,13 +1,13 @@
 import type { ServerResponse } from 'node:http'
 import { hideSecretsInJson, messageOf } from '../../base/index.ts'
-import { siteOf, STARTING } from '../routes.ts'
-import type { SiteBackend } from '../report.ts'
+import { reporterOf, STARTING } from '../routes.ts'
+import type { ReportBackend } from '../report.ts'
 import type { ApiBackend } from '../status.ts'
 import { sendError } from './send.ts'
 
 const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
-/** A reader with more unsent data is cut off. A `site` event for 200 servers has about 40 kB. */
+/** A reader with more unsent data is cut off. A `report` event for 200 servers has about 40 kB. */
 const UNSENT_BYTES_MAX = 1024 * 1024
 /** Time for the last events when the agent ends. */
 const END_MS_MAX = 500
@@ -32,13 +32,13 @@ export class Streams implements AsyncDisposable {
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
     // A request that waits behind another one gets no `close` event if the client goes away.
     if (response.socket === null) return sendError(response, 400, 'a stream needs its own connection')
-    let site: SiteBackend
+    let reporter: ReportBackend
     try {
-      site = siteOf(backend)
+      reporter = reporterOf(backend)
     } catch (failure) {
       return sendError(response, 404, messageOf(failure))
     }
-    this.#follow(site, response, isAllowed)
+    this.#follow(reporter, response, isAllowed)
   }
 
   /** Ends all streams, and waits until their last events are sent. */
@@ -53,7 +53,7 @@ export class Streams implements AsyncDisposable {
     clearTimeout(timer)
   }
 
-  #follow(site: SiteBackend, response: ServerResponse, isAllowed: () => boolean): void {
+  #follow(reporter: ReportBackend, response: ServerResponse, isAllowed: () => boolean): void {
     this.#open.add(response)
     response.writeHead(200, HEADERS).flushHeaders()
     let quietSeconds = 0
@@ -65,7 +65,7 @@ export class Streams implements AsyncDisposable {
       }
     }
     const timer = setInterval(() => write(++quietSeconds < QUIET_SECONDS_MAX ? '' : ':\n\n'), 1000)
-    const unwatch = site.watch(({ event, data }) => {
+    const unwatch = reporter.watch(({ event, data }) => {
       write(`event: ${event}\ndata: ${hideSecretsInJson(JSON.stringify(data))}\n\n`)
       if (event !== 'bye') return
       this.#isEnding = true

@@ -1,9 +1,9 @@
-import { apiRequest, NotFoundError, type SiteMoment } from '../../api/index.ts'
+import { apiRequest, NotFoundError, type ReportMoment } from '../../api/index.ts'
 import { messageOf, sleep, systemClock } from '../../base/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { balancersAmong } from '../client/deploy-reporter.ts'
 import { formatOf, interruptSignal, print, printJson, usesColour } from '../output/output.ts'
-import { lineText, type Size, silenceLines, siteLines, sourceText } from '../output/top-text.ts'
+import { lineText, type Size, silenceLines, reportLines, sourceText } from '../output/top-text.ts'
 
 const POLL_MS = 1_000
 /** A frozen agent must not leave old figures on the screen for long. */
@@ -18,14 +18,14 @@ const CTRL_C = '\u0003'
 /** Shows the figures of the dashboard until q or Ctrl-C. Without a terminal, prints them once. */
 export async function runTop(options: ApiOptions): Promise<void> {
   const socket = socketOf(options)
-  const moment = await askSite(socket)
+  const moment = await askForReport(socket)
   if (formatOf(options) === 'json') return printJson(moment)
   if (process.stdout.isTTY && process.env['TERM'] !== 'dumb') return await watch(socket, moment)
-  const lines = [...siteLines(moment, UNLIMITED), { text: '' }, { text: sourceText(moment) }]
+  const lines = [...reportLines(moment, UNLIMITED), { text: '' }, { text: sourceText(moment) }]
   print(lines.map(line => lineText(line, UNLIMITED.columns, false)).join('\n'))
 }
 
-async function watch(socket: string, first: SiteMoment): Promise<void> {
+async function watch(socket: string, first: ReportMoment): Promise<void> {
   let moment = first
   let problem: string | undefined
   const draw = () => process.stdout.write(screenText(moment, problem))
@@ -36,7 +36,7 @@ async function watch(socket: string, first: SiteMoment): Promise<void> {
     draw()
     try {
       await sleep(systemClock, POLL_MS, quit.signal)
-      moment = await askSite(socket, moment.site.node, quit.signal)
+      moment = await askForReport(socket, moment.report.node, quit.signal)
       problem = undefined
     } catch (failure) {
       problem = messageOf(failure)
@@ -44,9 +44,9 @@ async function watch(socket: string, first: SiteMoment): Promise<void> {
   }
 }
 
-function screenText(moment: SiteMoment, problem: string | undefined): string {
+function screenText(moment: ReportMoment, problem: string | undefined): string {
   const size = { columns: process.stdout.columns || 80, rows: (process.stdout.rows || 24) - 1 }
-  const lines = problem === undefined ? siteLines(moment, size) : silenceLines(problem, moment, size)
+  const lines = problem === undefined ? reportLines(moment, size) : silenceLines(problem, moment, size)
   const footer = {
     text: problem === undefined ? `q ends. ${sourceText(moment)}` : 'q ends.',
     style: 'faint',
@@ -77,8 +77,12 @@ function takeTerminal(onResize: () => void, onQuit: () => void): Disposable {
  * Asks this agent, or else one balancer after the other.
  * @param preferred the balancer that has answered last. Each one has figures of its own
  */
-async function askSite(socket: string, preferred?: string, quit?: AbortSignal): Promise<SiteMoment> {
-  const ask = async <K extends 'GET /v1/site' | 'GET /v1/members'>(endpoint: K, query = {}) => {
+async function askForReport(
+  socket: string,
+  preferred?: string,
+  quit?: AbortSignal,
+): Promise<ReportMoment> {
+  const ask = async <K extends 'GET /v1/report' | 'GET /v1/members'>(endpoint: K, query = {}) => {
     const timeout = AbortSignal.timeout(ANSWER_MS_MAX)
     const signal = quit === undefined ? timeout : AbortSignal.any([quit, timeout])
     return await apiRequest(socket, endpoint, query, signal).catch((failure: unknown) => {
@@ -88,7 +92,7 @@ async function askSite(socket: string, preferred?: string, quit?: AbortSignal): 
     })
   }
   try {
-    return await ask('GET /v1/site')
+    return await ask('GET /v1/report')
   } catch (failure) {
     if (!(failure instanceof NotFoundError)) throw failure
   }
@@ -96,7 +100,7 @@ async function askSite(socket: string, preferred?: string, quit?: AbortSignal): 
   let problem = 'this host is not a balancer, and hears none'
   for (const node of balancers.toSorted((a, b) => Number(b === preferred) - Number(a === preferred))) {
     try {
-      return await ask('GET /v1/site', { node })
+      return await ask('GET /v1/report', { node })
     } catch (failure) {
       problem = `cannot ask ${node}: ${messageOf(failure)}`
     }

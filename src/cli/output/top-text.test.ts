@@ -1,18 +1,18 @@
 import { expect, test } from 'vitest'
-import type { SiteMoment, SiteServer } from '../../api/index.ts'
-import { lineText, type Size, siteLines } from './top-text.ts'
+import type { ReportMoment, ReportServer } from '../../api/index.ts'
+import { lineText, type Size, reportLines } from './top-text.ts'
 
-function server(name: string, note = ''): SiteServer {
+function server(name: string, note = ''): ReportServer {
   return { id: name, name, state: note === '' ? 'ready' : 'out', needsLook: note !== '', note }
 }
 
 /** Pool `api` has 200 servers that are well. In pool `web`, the last server has the `note`. */
 function screenOf(note: string, size: Size): string[] {
   const figures = { requests: 120.4, failed: 0.02, waiting: 0, answerMs: 12 }
-  const moment: SiteMoment = {
+  const moment: ReportMoment = {
     atMs: 0,
-    traffic: { atMs: 0, site: figures, pools: { web: figures }, balancers: {} },
-    site: {
+    traffic: { atMs: 0, total: figures, pools: { web: figures }, balancers: {} },
+    report: {
       ...{
         node: 'lb',
         hears: { alive: 3, all: 3 },
@@ -43,7 +43,7 @@ function screenOf(note: string, size: Size): string[] {
       ],
     },
   }
-  return siteLines(moment, size).map(line => lineText(line, size.columns, false))
+  return reportLines(moment, size).map(line => lineText(line, size.columns, false))
 }
 
 test('a small terminal shows the headline, the server that needs a look, and every pool', () => {

@@ -2,9 +2,9 @@
 import {
   type Figures,
   headlineOf,
-  type SiteMoment,
-  type SitePool,
-  type SiteServer,
+  type ReportMoment,
+  type ReportPool,
+  type ReportServer,
 } from '../../api/index.ts'
 import { formatCount } from '../../base/index.ts'
 import { localIso } from './local-time.ts'
@@ -29,12 +29,12 @@ const LINE_CHARACTERS_MAX = 500
 const CHANGES_MAX = 5
 
 /** Returns the site as lines. If they do not fit, servers that are well are left out first. */
-export function siteLines(moment: SiteMoment, { columns, rows }: Size): Line[] {
-  const { verdict, balancers, jobs, changes } = moment.site
+export function reportLines(moment: ReportMoment, { columns, rows }: Size): Line[] {
+  const { verdict, balancers, jobs, changes } = moment.report
   const head = [
     ...wrap({ text: headlineOf(verdict), style: verdict.harm }, columns),
     ...wrap({ text: verdict.detail }, columns),
-    ...wrap({ text: figuresText(balancers[0]?.isDown ? undefined : moment.traffic?.site) }, columns),
+    ...wrap({ text: figuresText(balancers[0]?.isDown ? undefined : moment.traffic?.total) }, columns),
     BLANK,
   ]
   const sectionRows = Math.max(1, Math.floor(rows / 8))
@@ -52,16 +52,16 @@ export function siteLines(moment: SiteMoment, { columns, rows }: Size): Line[] {
 }
 
 /** Says that the agent is gone. Old figures are not shown, because they would look like new ones. */
-export function silenceLines(problem: string, last: SiteMoment, { columns }: Size): Line[] {
+export function silenceLines(problem: string, last: ReportMoment, { columns }: Size): Line[] {
   const lines: Line[] = [
     { text: 'Nothing is known about the site now. Asking again each second.', style: 'reserve' },
     { text: problem },
-    { text: `At ${timeOf(last.atMs)}: ${headlineOf(last.site.verdict)}`, style: 'faint' },
+    { text: `At ${timeOf(last.atMs)}: ${headlineOf(last.report.verdict)}`, style: 'faint' },
   ]
   return lines.flatMap(line => wrap(line, columns))
 }
 
-export function sourceText({ atMs, site: { name, node, hears } }: SiteMoment): string {
+export function sourceText({ atMs, report: { name, node, hears } }: ReportMoment): string {
   const source = `${node} at ${timeOf(atMs)}, hears ${hears.alive} of ${formatCount(hears.all, 'member')}`
   return name === undefined ? source : `${name}: ${source}`
 }
@@ -72,9 +72,9 @@ export function lineText({ text, style }: Line, columns: number, hasColour: bool
   return hasColour && style !== undefined ? `\u001b[${STYLES[style]}m${shown}\u001b[0m` : shown
 }
 
-function poolLines({ site, traffic }: SiteMoment, rows: number): Line[] {
-  if (site.pools.length === 0) return [{ text: 'There is no pool.' }]
-  const all = site.pools
+function poolLines({ report, traffic }: ReportMoment, rows: number): Line[] {
+  if (report.pools.length === 0) return [{ text: 'There is no pool.' }]
+  const all = report.pools
     .toSorted((a, b) => poolRank(a) - poolRank(b))
     .flatMap(pool => [
       {
@@ -108,22 +108,22 @@ function poolLines({ site, traffic }: SiteMoment, rows: number): Line[] {
 }
 
 /** Rows with a lower rank come first, and are left out last. */
-function serverRank({ needsLook, state }: SiteServer): number {
+function serverRank({ needsLook, state }: ReportServer): number {
   if (needsLook) return 0
   return state === 'ready' ? 3 : 2
 }
 
-function poolRank({ servers }: SitePool): number {
+function poolRank({ servers }: ReportPool): number {
   return servers.length === 0 || servers.some(({ needsLook }) => needsLook) ? 0 : 1
 }
 
-function poolCells({ name, servers }: SitePool, figures: Figures | undefined): string[] {
+function poolCells({ name, servers }: ReportPool, figures: Figures | undefined): string[] {
   const ready = servers.filter(({ state }) => state === 'ready').length
   const note = `${ready} of ${formatCount(servers.length, 'server')} in traffic`
   return [cut(name, NAME_CHARACTERS_MAX), ...figureCells(figures), note]
 }
 
-function serverCells({ name, state, note }: SiteServer, figures: Figures | undefined): string[] {
+function serverCells({ name, state, note }: ReportServer, figures: Figures | undefined): string[] {
   const words = note === '' && state !== 'ready' ? state : note
   return [`  ${MARKS[state]} ${cut(name, NAME_CHARACTERS_MAX)}`, ...figureCells(figures), words]
 }

@@ -1,6 +1,6 @@
 /** Requests to the agent, and the key for them. */
 import { effect } from '@preact/signals'
-import { contact, isVisible, liveSite, type Login, login, refusal } from '../state.ts'
+import { contact, isVisible, liveReport, type Login, login, refusal } from '../state.ts'
 import { printable } from '../words.ts'
 
 const STORED = 'muster-login'
@@ -91,7 +91,7 @@ function forgetKey(): void {
   // Another tab may have stored a newer key.
   if (storage.getItem(STORED) === JSON.stringify(login.peek())) storage.removeItem(STORED)
   login.value = undefined
-  liveSite.value = undefined
+  liveReport.value = undefined
   contact.value = 'connecting'
   refusal.value = 'Its key is no longer valid.'
 }

@@ -1,12 +1,12 @@
 /** Keeps the live state of the page up to date. */
 import { batch, effect } from '@preact/signals'
-import type { SiteEvent, SiteMoment, TrafficHistory, TrafficSample } from '../../api/index.ts'
+import type { ReportEvent, ReportMoment, TrafficHistory, TrafficSample } from '../../api/index.ts'
 import {
   contact,
   HOUR_MS,
   hour,
   isVisible,
-  liveSite,
+  liveReport,
   liveTraffic,
   login,
   nowMs,
@@ -36,8 +36,8 @@ export function followAgent(): void {
 
 async function readOnce(ended: AbortSignal): Promise<void> {
   const signal = AbortSignal.any([ended, AbortSignal.timeout(SILENCE_MS_MAX)])
-  const data = await ask<SiteMoment>('/v1/site', { signal })
-  batch(() => takeEvent({ event: 'site', data }))
+  const data = await ask<ReportMoment>('/v1/report', { signal })
+  batch(() => takeEvent({ event: 'report', data }))
 }
 
 /** Reads by `fetch`, because `EventSource` cannot send the key. @throws when the stream ends */
@@ -69,31 +69,31 @@ async function readStream(ended: AbortSignal): Promise<never> {
   }
 }
 
-function eventsOf(block: string): SiteEvent[] {
+function eventsOf(block: string): ReportEvent[] {
   const [event, data] = [/^event: ?(.*)/m, /^data: ?([^\n]*)/m].map(field => field.exec(block)?.[1])
-  return data === undefined ? [] : [{ event, data: parse(data) } as SiteEvent]
+  return data === undefined ? [] : [{ event, data: parse(data) } as ReportEvent]
 }
 
-function takeEvent({ event, data }: SiteEvent): void {
+function takeEvent({ event, data }: ReportEvent): void {
   if (event === 'bye') contact.value = data.why
-  if (event !== 'site' && event !== 'traffic') return
+  if (event !== 'report' && event !== 'traffic') return
   contact.value = 'live'
   nowMs.value = data.atMs
   if (event === 'traffic') return takeSample(data)
-  liveSite.value = data.site
+  liveReport.value = data.report
   liveTraffic.value = data.traffic
 }
 
 function takeSample(sample: TrafficSample): void {
-  const { atMs, site, servers = liveTraffic.peek()?.servers } = sample
+  const { atMs, total, servers = liveTraffic.peek()?.servers } = sample
   liveTraffic.value = { ...sample, servers }
   const earlier = seconds.peek().filter(one => one.atMs < atMs)
-  seconds.value = [...earlier.slice(-SECONDS_MAX), { ...site, atMs }]
+  seconds.value = [...earlier.slice(-SECONDS_MAX), { ...total, atMs }]
   if (atMs - (hour.peek().at(-1)?.atMs ?? 0) < 10_000) return
   const last = seconds.peek().slice(-10)
   const mean = (name: 'requests' | 'failed') =>
     last.reduce((sum, one) => sum + one[name], 0) / last.length
-  const point = { ...site, atMs, requests: mean('requests'), failed: mean('failed') }
+  const point = { ...total, atMs, requests: mean('requests'), failed: mean('failed') }
   hour.value = [...hour.peek().filter(one => one.atMs > atMs - HOUR_MS), point]
 }
 

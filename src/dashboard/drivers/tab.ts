@@ -2,7 +2,7 @@
 import { effect } from '@preact/signals'
 import { headlineOf } from '../../api/report.ts'
 import { type Headline, liveHeadline } from '../headline.ts'
-import { isDark, isVisible, liveSite } from '../state.ts'
+import { isDark, isVisible, liveReport } from '../state.ts'
 
 const THEME = 'muster-theme'
 
@@ -32,7 +32,7 @@ export function followTab(): void {
   effect(() => {
     const { harm, ...words } = liveHeadline.value
     const line = headlineOf({ ...words, harm: harm === 'unknown' ? 'none' : harm })
-    document.title = `${line} · ${liveSite.value?.name ?? 'Muster'}`
+    document.title = `${line} · ${liveReport.value?.name ?? 'Muster'}`
     const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${ICONS[harm]}</svg>`
     const href = `data:image/svg+xml,${encodeURIComponent(icon)}`
     const link = document.querySelector('link')

@@ -1,12 +1,12 @@
 import { useSignal } from '@preact/signals'
 import { useEffect, useRef } from 'preact/hooks'
-import type { SiteAction } from '../../api/index.ts'
+import type { ReportAction } from '../../api/index.ts'
 import { type AgentError, request } from '../drivers/agent.ts'
 import { isLive, mayAct } from '../state.ts'
 import { quoted, sentence } from '../words.ts'
 import { Command } from './text.tsx'
 
-interface Props extends SiteAction {
+interface Props extends ReportAction {
   /** The message after a success. Needed only if the page does not show the result. */
   readonly done?: string
   /** If a guard refuses, the operator can give a reason and go on. */

@@ -1,9 +1,9 @@
 /** The card of one server. */
 import { computed, effect, signal, useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
-import type { HostReport, SiteServer } from '../../api/index.ts'
+import type { HostReport, ReportServer } from '../../api/index.ts'
 import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
-import { isLive, liveSite, login, opened, readyIds, site, traffic } from '../state.ts'
+import { isLive, liveReport, login, opened, readyIds, report, traffic } from '../state.ts'
 import { amount, bytes, percent, quoted, sentence } from '../words.ts'
 import { Action } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
@@ -12,7 +12,7 @@ import { Text } from './text.tsx'
 type Service = HostReport['services'][number]
 
 interface Subject {
-  readonly server: SiteServer
+  readonly server: ReportServer
   readonly pool: string
 }
 
@@ -28,7 +28,7 @@ let opener: Element | undefined
 export const openServer = computed((): Subject | undefined => {
   const id = opened.value
   if (id === undefined) return undefined
-  const all = site.value?.pools.flatMap(({ name, servers }) =>
+  const all = report.value?.pools.flatMap(({ name, servers }) =>
     servers.map(server => ({ server, pool: name })),
   )
   // With `port: auto`, a restart changes the end of the id.
@@ -38,7 +38,7 @@ export const openServer = computed((): Subject | undefined => {
 export const openId = computed(() => openServer.value?.server.id)
 
 const worst = computed(() => {
-  const verdict = liveSite.value?.verdict
+  const verdict = liveReport.value?.verdict
   return verdict?.harm === 'none' ? undefined : verdict?.server
 })
 // The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
@@ -145,7 +145,7 @@ function LiveParts({ server, pool }: Subject) {
 
 function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   const pathInPool = pathOf('/v1/drain', { server: name, pool })
-  const undoInPool = site.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
+  const undoInPool = report.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
   if (state === 'drained' && undoInPool) return <Action {...undoInPool} /> // drains in other pools stay
   if (state === 'drained')
     return (
@@ -157,7 +157,8 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
       />
     )
   if (isCutOff) return null // the trouble is here, and a drain would not reach the other hosts
-  const pools = site.value?.pools.filter(({ servers }) => servers.some(one => one.name === name)) ?? []
+  const pools =
+    report.value?.pools.filter(({ servers }) => servers.some(one => one.name === name)) ?? []
   return (
     <Action
       label="Drain"

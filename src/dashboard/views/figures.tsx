@@ -1,6 +1,6 @@
 /** The four figures, each with a line of its last ten minutes. */
 import type { Figures as Values } from '../../api/index.ts'
-import { badClass, MINUTE_MS, recent, shownMs, site, traffic } from '../state.ts'
+import { badClass, MINUTE_MS, recent, shownMs, report, traffic } from '../state.ts'
 import { amount, clock, duration } from '../words.ts'
 
 type Name = keyof Values
@@ -10,7 +10,7 @@ const [WIDTH, HEIGHT] = [120, 28]
 const BEFORE_MS = { from: 90_000, to: 30_000 }
 
 export function Figures() {
-  const { node, balancers = [] } = site.value ?? {}
+  const { node, balancers = [] } = report.value ?? {}
   return (
     <section class="figures" aria-label="Traffic">
       <Figure
@@ -26,9 +26,9 @@ export function Figures() {
 }
 
 function Figure({ name, title, unit }: { name: Name; title: string; unit: string }) {
-  const value = traffic.value?.site[name]
+  const value = traffic.value?.total[name]
   const countsTrouble = name === 'failed' || name === 'waiting'
-  const { sinceMs } = site.value?.verdict ?? {}
+  const { sinceMs } = report.value?.verdict ?? {}
   return (
     <div>
       <h2>{title}</h2>
@@ -78,8 +78,8 @@ function Line({
 
 function lastTimeOf(name: Name, unit: string): string {
   if (recent.value.length === 0 || traffic.value === undefined) return 'not measured'
-  if (traffic.value.site[name]) {
-    const most = Math.max(traffic.value.site[name], ...recent.value.map(one => one[name] ?? 0))
+  if (traffic.value.total[name]) {
+    const most = Math.max(traffic.value.total[name], ...recent.value.map(one => one[name] ?? 0))
     return `peak ${amount(most)}${unit}`
   }
   const last = recent.value.findLast(one => one[name])
@@ -93,7 +93,7 @@ function usualOf(name: Name, unit: string, sinceMs = 0): string {
   )
   if (before.length > 0) return `${amount(mean(before))}${unit} before the trouble`
   if (traffic.value === undefined) return 'not measured'
-  if (traffic.value.site[name] === undefined) return 'too few answers'
+  if (traffic.value.total[name] === undefined) return 'too few answers'
   const all = valuesOf(recent.value)
   return all.length > 0 ? `mean ${amount(mean(all))}${unit} in ${duration(knownMs())}` : ''
 }

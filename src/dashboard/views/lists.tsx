@@ -1,6 +1,6 @@
 /** The lists of running jobs, of the last changes, and of the routes. */
 import { useSignal } from '@preact/signals'
-import type { SiteChange, SiteJob, SiteRoute } from '../../api/index.ts'
+import type { ReportChange, ReportJob, ReportRoute } from '../../api/index.ts'
 import { badClass, isFound, past, shownMinuteMs, traffic, wantedMs } from '../state.ts'
 import { amount, clock, DAY_MS, duration } from '../words.ts'
 import { Action } from './action.tsx'
@@ -11,7 +11,7 @@ const ROUTES_SHOWN = 8
 /** `muster doctor` warns of a certificate from this time on, too. */
 const CERTIFICATE_WARNING_MS = 14 * DAY_MS
 
-export function Jobs({ jobs }: { jobs: readonly SiteJob[] }) {
+export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
   return (
     <section class="jobs">
       <h2>{past.value ? 'Running then' : 'Running now'}</h2>
@@ -28,7 +28,7 @@ export function Jobs({ jobs }: { jobs: readonly SiteJob[] }) {
   )
 }
 
-export function Changes({ changes }: { changes: readonly SiteChange[] }) {
+export function Changes({ changes }: { changes: readonly ReportChange[] }) {
   const found = changes.filter(({ what, why, who }) => isFound(what, why, who))
   const [shown, more] = useFirst(found, CHANGES_SHOWN)
   return (
@@ -60,7 +60,7 @@ export function Changes({ changes }: { changes: readonly SiteChange[] }) {
   )
 }
 
-export function Routes({ routes }: { routes: readonly SiteRoute[] }) {
+export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
   const found = routes.filter(({ host, path, pool }) => isFound(host, path, pool))
   const [shown, more] = useFirst(found, ROUTES_SHOWN)
   if (found.length === 0) return null

@@ -1,7 +1,7 @@
 /** The way of the traffic: from the addresses through the balancer to the servers. */
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
-import type { SiteBalancer, SiteReport } from '../../api/index.ts'
+import type { ReportBalancer, HealthReport } from '../../api/index.ts'
 import { badClass, isDown, past, readyIds, recent, sample, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { figuresOf, foundIn, Pool } from './pool.tsx'
@@ -22,7 +22,7 @@ interface Box {
   readonly y: number
 }
 
-export function TrafficMap({ site: { addresses, balancers, pools } }: { site: SiteReport }) {
+export function TrafficMap({ report: { addresses, balancers, pools } }: { report: HealthReport }) {
   const map = useRef<HTMLElement>(null)
   const places = useSignal<Places | undefined>(undefined)
   useLayoutEffect(() => {
@@ -63,9 +63,9 @@ export function TrafficMap({ site: { addresses, balancers, pools } }: { site: Si
   )
 }
 
-function Balancer({ name, problem, isDown, isOwn }: SiteBalancer & { isOwn: boolean }) {
-  const requests = isOwn ? traffic.value?.site.requests : sample.value?.balancers[name]
-  const waiting = isOwn ? (traffic.value?.site.waiting ?? 0) : 0
+function Balancer({ name, problem, isDown, isOwn }: ReportBalancer & { isOwn: boolean }) {
+  const requests = isOwn ? traffic.value?.total.requests : sample.value?.balancers[name]
+  const waiting = isOwn ? (traffic.value?.total.waiting ?? 0) : 0
   const rate = requests === undefined ? 'balancer' : requests ? `${amount(requests)}/s` : 'no requests'
   const troubleClass = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
   return (
@@ -80,7 +80,7 @@ function Balancer({ name, problem, isDown, isOwn }: SiteBalancer & { isOwn: bool
 function Bands({ places }: { places: Signal<Places | undefined> }) {
   if (places.value === undefined) return null
   const { start, balancer, rows } = places.value
-  const { requests = 0, waiting = 0 } = traffic.value?.site ?? {}
+  const { requests = 0, waiting = 0 } = traffic.value?.total ?? {}
   const rates = rows.map(({ ids }) => figuresOf(ids)?.requests ?? 0)
   const sum = rates.reduce((total, rate) => total + rate, 0)
   const scale = BAND_PX / Math.max(10, sum, requests, ...recent.value.map(one => one.requests))

@@ -1,4 +1,4 @@
-import type { SiteServer } from '../../api/index.ts'
+import type { ReportServer } from '../../api/index.ts'
 
 const HALF = 'M8 2.7a5.3 5.3 0 1 0 0 10.6A5.3 5.3 0 0 0 8 2.7zm0 1.5a3.8 3.8 0 0 1 0 7.6z'
 
@@ -20,6 +20,6 @@ export function Mark({ shape }: { shape: keyof typeof SHAPES }) {
   )
 }
 
-export function shapeOf({ state, needsLook }: SiteServer): keyof typeof SHAPES {
+export function shapeOf({ state, needsLook }: ReportServer): keyof typeof SHAPES {
   return state === 'ready' && needsLook ? 'look' : state
 }

@@ -1,7 +1,7 @@
 import { useEffect, useRef } from 'preact/hooks'
 import { switchTheme } from '../drivers/tab.ts'
 import { headline } from '../headline.ts'
-import { contact, isDark, liveSite, login, past, refusal, search, site } from '../state.ts'
+import { contact, isDark, liveReport, login, past, refusal, search, report } from '../state.ts'
 import { Card, closeCard, openCard, openServer } from './card.tsx'
 import { Figures } from './figures.tsx'
 import { Changes, Jobs, Routes } from './lists.tsx'
@@ -12,28 +12,28 @@ import { Verdict } from './verdict.tsx'
 
 export function Page() {
   if (refusal.value !== undefined) return <WithoutKey />
-  if (liveSite.value === undefined && contact.value === 'connecting') return null
-  const report = site.value
+  if (liveReport.value === undefined && contact.value === 'connecting') return null
+  const shown = report.value
   const timeClass = past.value ? 'past' : contact.value === 'live' ? 'live' : 'old'
   return (
     <div class={timeClass}>
       <Top />
       <main>
         <Verdict />
-        {report && <Figures />}
-        {report && (
+        {shown && <Figures />}
+        {shown && (
           <div class={openServer.value ? 'body with-card' : 'body'}>
-            <TrafficMap site={report} />
+            <TrafficMap report={shown} />
             {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}
             <div class="below">
-              <Jobs jobs={report.jobs} />
-              <Changes changes={report.changes} />
+              <Jobs jobs={shown.jobs} />
+              <Changes changes={shown.changes} />
             </div>
-            <Routes routes={report.routes} />
+            <Routes routes={shown.routes} />
           </div>
         )}
       </main>
-      {liveSite.value && <Timeline />}
+      {liveReport.value && <Timeline />}
     </div>
   )
 }
@@ -50,8 +50,8 @@ function WithoutKey() {
 }
 
 function Top() {
-  const { name = 'Muster', colour, node, hears } = site.value ?? liveSite.value ?? {}
-  const isKnown = past.value ? site.value !== undefined : contact.value === 'live'
+  const { name = 'Muster', colour, node, hears } = report.value ?? liveReport.value ?? {}
+  const isKnown = past.value ? report.value !== undefined : contact.value === 'live'
   // A host counts as heard until gossip calls it failed. So "hears all hosts" could be untrue for some seconds.
   const missing =
     isKnown && hears && hears.alive < hears.all
@@ -93,7 +93,7 @@ function Search() {
   }, [])
   const openFirst = (event: KeyboardEvent) => {
     if (event.key !== 'Enter') return
-    const found = site.value?.pools.flatMap(foundIn) ?? []
+    const found = report.value?.pools.flatMap(foundIn) ?? []
     const server = found.find(({ name }) => name === search.value.trim()) ?? found[0]
     if (server) openCard(server.id)
   }

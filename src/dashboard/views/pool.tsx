@@ -1,4 +1,4 @@
-import type { Figures, SitePool, SiteServer } from '../../api/index.ts'
+import type { Figures, ReportPool, ReportServer } from '../../api/index.ts'
 import { badClass, isDown, isFound, isTroubleNew, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { openCard, openId } from './card.tsx'
@@ -7,7 +7,7 @@ import { Mark, shapeOf } from './mark.tsx'
 /** A larger pool has a row for each server that needs a look, and a dot for each of the others. */
 const ROWS_MAX = 6
 
-export function Pool({ pool }: { pool: SitePool }) {
+export function Pool({ pool }: { pool: ReportPool }) {
   const found = foundIn(pool)
   const unusual = [
     ...found.filter(({ needsLook }) => needsLook),
@@ -38,7 +38,7 @@ export function Pool({ pool }: { pool: SitePool }) {
 }
 
 /** Returns the servers that fit the search. */
-export function foundIn({ name, servers }: SitePool): readonly SiteServer[] {
+export function foundIn({ name, servers }: ReportPool): readonly ReportServer[] {
   if (search.value === '') return servers
   return servers.filter(server => isFound(name, server.name, server.address, server.note))
 }
@@ -56,7 +56,7 @@ export function figuresOf(ids: readonly string[]): Omit<Figures, 'waiting'> | un
   }
 }
 
-function Row({ server }: { server: SiteServer }) {
+function Row({ server }: { server: ReportServer }) {
   const { id, name, note, state, needsLook, isSlow } = server
   return (
     <button
@@ -75,7 +75,7 @@ function Row({ server }: { server: SiteServer }) {
 }
 
 /** All dots are one stop for the Tab key. The arrow keys move between them. */
-function Dots({ servers }: { servers: readonly SiteServer[] }) {
+function Dots({ servers }: { servers: readonly ReportServer[] }) {
   const move = (event: KeyboardEvent) => {
     const { nextElementSibling: next, previousElementSibling: previous } = event.target as Element
     const target = { ArrowRight: next, ArrowLeft: previous }[event.key]

@@ -1,6 +1,6 @@
 /** The last hour, with a slider to look back. */
 import { computed } from '@preact/signals'
-import { contact, HOUR_MS, hour, liveSite, MINUTE_MS, nowMs, seconds, wantedMs } from '../state.ts'
+import { contact, HOUR_MS, hour, liveReport, MINUTE_MS, nowMs, seconds, wantedMs } from '../state.ts'
 import { clock } from '../words.ts'
 import { SHAPES } from './mark.tsx'
 
@@ -19,7 +19,7 @@ const GAP_MS = 30_000
 /** The picture moves only each ten seconds. */
 const endMs = computed(() => Math.ceil(nowMs.value / 10_000) * 10_000)
 const scale = computed(() => {
-  const oldest = [hour.value[0], liveSite.value?.changes.at(-1)].map(one => one?.atMs ?? endMs.value)
+  const oldest = [hour.value[0], liveReport.value?.changes.at(-1)].map(one => one?.atMs ?? endMs.value)
   return SCALES.find(({ spanMs }) => endMs.value - Math.min(...oldest) < spanMs) ?? WHOLE
 })
 
@@ -80,7 +80,7 @@ function Picture() {
   const ticks = [0, 1, 2, 3, 4, 5]
     .map(index => lastTickMs - index * tickMs)
     .filter(atMs => Math.abs(shareOf(atMs) - 0.5) < 0.48)
-  const changes = liveSite.value?.changes.filter(({ atMs }) => shareOf(atMs) > 0) ?? []
+  const changes = liveReport.value?.changes.filter(({ atMs }) => shareOf(atMs) > 0) ?? []
   const marks: typeof changes = []
   for (const one of changes.toSorted((a, b) => Number(b.isTrouble) - Number(a.isTrouble)))
     if (marks.every(({ atMs }) => Math.abs(atMs - one.atMs) >= MARK_SHARE * spanMs)) marks.push(one)

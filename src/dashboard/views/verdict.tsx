@@ -1,6 +1,6 @@
-import type { SiteReport } from '../../api/index.ts'
+import type { HealthReport } from '../../api/index.ts'
 import { headline } from '../headline.ts'
-import { contact, isLive, nowMs, past, site } from '../state.ts'
+import { contact, isLive, nowMs, past, report } from '../state.ts'
 import { clock, cut, sentence } from '../words.ts'
 import { openCard } from './card.tsx'
 import { Mark } from './mark.tsx'
@@ -24,12 +24,12 @@ export function Verdict() {
       </span>
     ),
   ]
-  const next = isLive.value ? site.value?.next : undefined
+  const next = isLive.value ? report.value?.next : undefined
   const isTrusted = past.value !== undefined || contact.value === 'live'
   return (
     <>
       <section class={`verdict ${harm}`}>
-        {past.value?.site && (
+        {past.value?.report && (
           <p class="then">At {clock(past.value.atMs, nowMs.peek())} this page said:</p>
         )}
         <div aria-live="polite">
@@ -46,13 +46,13 @@ export function Verdict() {
           </p>
         )}
       </section>
-      {site.value && isTrusted && <Problems site={site.value} />}
+      {report.value && isTrusted && <Problems report={report.value} />}
     </>
   )
 }
 
 /** Lists the problems that the headline is not about. */
-function Problems({ site: { problems } }: { site: SiteReport }) {
+function Problems({ report: { problems } }: { report: HealthReport }) {
   const items = problems.map(({ server, sentence: text }, index) => (
     <li key={index}>
       <Mark shape="look" />

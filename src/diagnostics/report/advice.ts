@@ -1,5 +1,5 @@
 /** The two lines below the headline: the cause of a trouble, and the next step. */
-import type { SiteStep } from '../../api/index.ts'
+import type { ReportStep } from '../../api/index.ts'
 import type { Finding } from '../findings/cases.ts'
 import { fieldOf, sentenceOf } from '../findings/sentence.ts'
 import { type Code, fillTemplate, type Sentence } from '../../messages/index.ts'
@@ -95,7 +95,7 @@ export function causeOf(finding: Finding): string {
   return `${sentenceOf(root).replace(/^(the|pool|no|all) /, word => word[0]?.toUpperCase() + word.slice(1))}.`
 }
 
-export function nextStepOf(finding: Finding): SiteStep {
+export function nextStepOf(finding: Finding): ReportStep {
   const root = rootOf(finding)
   const { code, about } = root
   const usual: Step = ['See all that is known.', (about.server ?? about.member) ? WHY : DOCTOR]

@@ -1,5 +1,5 @@
 /** Picks the journal's records that a person wants to see on the dashboard. */
-import { columnsOf, type HistoryRecord, type SiteChange } from '../../api/index.ts'
+import { columnsOf, type HistoryRecord, type ReportChange } from '../../api/index.ts'
 import type { JournalRecord } from '../../journal/index.ts'
 import { ON_HARM } from './on-harm.ts'
 
@@ -10,7 +10,7 @@ const HOUR_MS = 3_600_000
 /** Joins with at most this pause between them are one change. */
 const JOIN_PAUSE_MS = 60_000
 
-type Change = SiteChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
+type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
 
 /** The last changes of the site. A change that repeats is listed once, with its number. */
 export class Changes {
@@ -33,7 +33,7 @@ export class Changes {
     this.#list = [{ ...change, atMs: record.at, times }, ...others].slice(0, CHANGES_MAX)
   }
 
-  list(nowMs: number): SiteChange[] {
+  list(nowMs: number): ReportChange[] {
     const known = this.#list.filter(({ atMs }) => atMs <= nowMs)
     const counted = known.map(({ times, ...change }) =>
       times === 1 ? change : { ...change, what: `${change.what}, ${times} times`, isJoin: false },
@@ -81,8 +81,8 @@ export class Changes {
 }
 
 /** Makes `4 hosts joined` from a run of joins. @param changes the newest first */
-function mergeJoins(changes: readonly Change[]): SiteChange[] {
-  const runs: { readonly newest: SiteChange; count: number }[] = []
+function mergeJoins(changes: readonly Change[]): ReportChange[] {
+  const runs: { readonly newest: ReportChange; count: number }[] = []
   for (const [index, { isJoin, isBegun: _, ...change }] of changes.entries()) {
     const run = runs.at(-1)
     const later = changes[index - 1]

@@ -26,9 +26,9 @@ function balancer() {
     let line = ''
     for (let i = 0; i < seconds; i++) {
       atMs += 1_000
-      const site = { requests, failed, waiting }
+      const total = { requests, failed, waiting }
       const web = {
-        ...site,
+        ...total,
         requestCount: requests,
         failedCount: failed,
         abandonedCount: 0,
@@ -36,7 +36,7 @@ function balancer() {
         queued: 0,
         hasWaited: waiting > 0,
       }
-      tracker.addSecond(atMs, { atMs, site, pools: { web }, earlyEnds: [] }, otherRate)
+      tracker.addSecond(atMs, { atMs, total, pools: { web }, earlyEnds: [] }, otherRate)
       const ofTraffic = tracker.traffic.warnings().map((warning): Finding => {
         const name = 'pool' in warning ? 'web' : 'lb'
         return {
@@ -137,7 +137,7 @@ test('the advised command never has a name that a shell would run', () => {
 
 test('the headline says how long HAProxy was frozen, although each reading has waited for its timeout', () => {
   const tracker = new HarmTracker()
-  const reading = { atMs: 0, site: { requests: 0, failed: 0, waiting: 0 }, pools: {}, earlyEnds: [] }
+  const reading = { atMs: 0, total: { requests: 0, failed: 0, waiting: 0 }, pools: {}, earlyEnds: [] }
   tracker.addSecond(0, reading, 0)
   for (let atMs = 2_000; atMs <= 24_000; atMs += 2_000) tracker.addSecond(atMs, undefined, 0)
   tracker.addSecond(25_000, reading, 0)

@@ -1,5 +1,11 @@
 /** Makes the parts of the site's report from the facts and findings of `muster doctor`. */
-import type { SiteBalancer, SiteJob, SitePool, SiteRoute, SiteServer } from '../../api/index.ts'
+import type {
+  ReportBalancer,
+  ReportJob,
+  ReportPool,
+  ReportRoute,
+  ReportServer,
+} from '../../api/index.ts'
 import { formatAddress, formatCount, groupBy, parseHostPort } from '../../base/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
 import { type Case, type Finding, makeCases, poolsOf } from '../findings/cases.ts'
@@ -26,14 +32,14 @@ const OWN_PROBLEMS: Readonly<Partial<Record<Code, string>>> = {
 }
 
 /** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
-export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): SitePool[] {
+export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): ReportPool[] {
   const cases = makeCases(facts).filter(one => one.server !== undefined || isMissing(one))
   const pairs = cases.flatMap(one => [...new Set(poolsOf(one))].map(pool => ({ pool, one })))
   const byPool = groupBy(pairs, ({ pool }) => pool)
   return pools.map(({ name: pool, staticServers }) => {
     const ofMembers = (byPool.get(pool) ?? []).map(({ one }) => serverFor(pool, one, canAskOthers))
     const ofTemplate = staticServers.map(
-      ({ name, state, ...address }): SiteServer => ({
+      ({ name, state, ...address }): ReportServer => ({
         id: `${pool}/${name}`,
         name,
         address: formatAddress(address),
@@ -62,7 +68,7 @@ function idOf(pool: string, { name, server, service, member }: Case): string {
   return `${pool}/${member?.name ?? name}${port === undefined ? '' : `:${port}`}`
 }
 
-function serverFor(pool: string, about: Case, canAskOthers: boolean): SiteServer {
+function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServer {
   const { name, server, member } = about
   // HAProxy's trouble is shown at the balancer, not at each server.
   const findings = caseFindings(about).filter(({ code }) => code !== 'haproxy-down')
@@ -93,7 +99,7 @@ function unheardText({ name, facts, server }: Case): string {
   return `${facts.node} does not hear the agent of ${name}.${serves}`
 }
 
-function stateOf({ server, drain }: Case): SiteServer['state'] {
+function stateOf({ server, drain }: Case): ReportServer['state'] {
   if (server?.state === 'ready') return 'ready'
   if (drain !== undefined) return 'drained'
   return server?.state === 'drain' && server.why !== 'held-out' ? 'draining' : 'out'
@@ -114,7 +120,7 @@ export function serverOf({ about }: Finding): string | undefined {
 }
 
 /** Names the servers that take the requests of a server that is out. */
-export function whoCarries(pools: readonly SitePool[], id: string | undefined): string {
+export function whoCarries(pools: readonly ReportPool[], id: string | undefined): string {
   const servers = pools.find(pool =>
     pool.servers.some(one => one.id === id && one.state !== 'ready'),
   )?.servers
@@ -125,7 +131,7 @@ export function whoCarries(pools: readonly SitePool[], id: string | undefined): 
 }
 
 /** Sums up a site without trouble. */
-export function calmSummary(pools: readonly SitePool[]): string {
+export function calmSummary(pools: readonly ReportPool[]): string {
   const servers = pools.flatMap(pool => pool.servers)
   const ready = servers.filter(({ state }) => state === 'ready').length
   const drained = [
@@ -142,7 +148,7 @@ export function balancersFor(
   { node, members }: Facts,
   all: readonly HarmMessage[],
   troubles: readonly Trouble[],
-): SiteBalancer[] {
+): ReportBalancer[] {
   const [ownProblem] = troubles.flatMap(({ finding }) => OWN_PROBLEMS[finding.code] ?? [])
   const others = members.filter(
     one => one.tags['role'] === 'balancer' && one.name !== node && one.status !== 'left',
@@ -165,7 +171,7 @@ export function addressesFor({ frontends }: BalancerSettings): string[] {
 export function routesFor(
   { frontends }: BalancerSettings,
   certificates: readonly CertificateMessage[],
-): SiteRoute[] {
+): ReportRoute[] {
   const routes = Object.values(frontends).flatMap(({ routes, pool, tls }) => {
     const endOf = (host: string | undefined) => {
       const wildcard = host?.replace(/^[^.]+/, '*')
@@ -188,13 +194,15 @@ export function routesFor(
     return [...listed, ...others].map(route => ({ ...route, certificateEndMs: endOf(route.host) }))
   })
   // HTTP and HTTPS share one row. It shows the certificate that ends first.
-  const rows = groupBy(routes, ({ host, path, pool }: SiteRoute) => JSON.stringify([host, path, pool]))
-  const endMsOf = (route: SiteRoute) => route.certificateEndMs ?? Number.POSITIVE_INFINITY
+  const rows = groupBy(routes, ({ host, path, pool }: ReportRoute) =>
+    JSON.stringify([host, path, pool]),
+  )
+  const endMsOf = (route: ReportRoute) => route.certificateEndMs ?? Number.POSITIVE_INFINITY
   return [...rows.values()].map(same => same.reduce((a, b) => (endMsOf(b) < endMsOf(a) ? b : a)))
 }
 
 /** Lists the drains of operators, and the services that stop or start on purpose. */
-export function jobsFor({ drains, servers }: Facts, findings: readonly Finding[]): SiteJob[] {
+export function jobsFor({ drains, servers }: Facts, findings: readonly Finding[]): ReportJob[] {
   const stops = servers
     .filter(({ why }) => why === 'draining')
     .map(({ name, traffic }) => ({
@@ -211,7 +219,7 @@ export function jobsFor({ drains, servers }: Facts, findings: readonly Finding[]
   return [...drains.map(drainJob), ...stops, ...starts]
 }
 
-function drainJob({ server, pool, by, reason, sessions, heldBack }: DrainFacts): SiteJob {
+function drainJob({ server, pool, by, reason, sessions, heldBack }: DrainFacts): ReportJob {
   const isDone = sessions === 0 && heldBack === undefined
   const progress =
     heldBack === undefined ? `${formatCount(sessions, 'request')} left` : 'still in traffic'

@@ -1,9 +1,9 @@
 import {
   headlineOf,
   NotFoundError,
-  type SiteMoment,
-  type SiteReport,
-  type SiteServer,
+  type ReportMoment,
+  type HealthReport,
+  type ReportServer,
   type TrafficSample,
   type Verdict,
 } from '../../api/index.ts'
@@ -23,7 +23,7 @@ const RECORD_PAUSE_MS = 60_000
 export class Past {
   readonly #journal: Journal
   readonly #verdicts = new Timeline<Verdict>(VERDICTS_MAX)
-  readonly #reports = new Timeline<SiteReport>(ROWS_MAX)
+  readonly #reports = new Timeline<HealthReport>(ROWS_MAX)
   readonly #traffic = new Timeline<TrafficSample>(2 * ROWS_MAX)
   #lastJson = { verdict: '', report: '' }
   #trafficAtMs = 0
@@ -33,16 +33,18 @@ export class Past {
     this.#journal = journal
   }
 
-  add({ atMs, site }: SiteMoment): void {
+  add({ atMs, report }: ReportMoment): void {
     // Sentences have ages, so they change each second. They alone are no reason for a new copy.
     const isLeftOut = (key: string) => key === 'verdict' || key === 'sentence'
-    const report = JSON.stringify(site, (key, value: unknown) => (isLeftOut(key) ? undefined : value))
-    const verdict = JSON.stringify(site.verdict)
+    const reportJson = JSON.stringify(report, (key, value: unknown) =>
+      isLeftOut(key) ? undefined : value,
+    )
+    const verdict = JSON.stringify(report.verdict)
     const rows =
-      site.pools.flatMap(pool => pool.servers).length + site.changes.length + site.routes.length
-    if (report !== this.#lastJson.report) this.#reports.add(atMs, site, rows)
-    if (verdict !== this.#lastJson.verdict) this.#verdicts.add(atMs, site.verdict)
-    this.#lastJson = { verdict, report }
+      report.pools.flatMap(pool => pool.servers).length + report.changes.length + report.routes.length
+    if (reportJson !== this.#lastJson.report) this.#reports.add(atMs, report, rows)
+    if (verdict !== this.#lastJson.verdict) this.#verdicts.add(atMs, report.verdict)
+    this.#lastJson = { verdict, report: reportJson }
   }
 
   addTraffic(sample: TrafficSample): void {
@@ -82,11 +84,11 @@ export class Past {
   }
 
   /** @param now gives the parts that the journal does not have. @throws NotFoundError */
-  async momentAt(atMs: number, now: SiteReport): Promise<SiteMoment> {
+  async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const verdict = await this.verdictAt(atMs)
     if (verdict === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
     const report = this.#reports.at(atMs) ?? (await this.#reportInJournal(atMs, now))
-    return { atMs, site: { ...report, verdict }, traffic: this.#traffic.at(atMs) }
+    return { atMs, report: { ...report, verdict }, traffic: this.#traffic.at(atMs) }
   }
 
   #write(verdict: Verdict, atMs: number): void {
@@ -95,12 +97,12 @@ export class Past {
     this.#journal.append({ kind: 'harm', harm, trouble, users, detail, sinceMs })
   }
 
-  async #reportInJournal(atMs: number, now: SiteReport): Promise<SiteReport> {
+  async #reportInJournal(atMs: number, now: HealthReport): Promise<HealthReport> {
     const byPool = groupBy((await this.#journal.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
     const names = new Set([...now.pools.map(({ name }) => name), ...byPool.keys()])
     const pools = [...names].map(name => ({
       name,
-      servers: (byPool.get(name) ?? []).map(toSiteServer),
+      servers: (byPool.get(name) ?? []).map(toReportServer),
     }))
     const changes = now.changes.filter(change => change.atMs <= atMs)
     return {
@@ -115,7 +117,7 @@ export class Past {
   }
 }
 
-function toSiteServer({ pool, server, address, state, reason }: PoolServer): SiteServer {
+function toReportServer({ pool, server, address, state, reason }: PoolServer): ReportServer {
   const id = `${pool}/${server.split(':')[0]}:${address.split(':').at(-1)}`
   const shown = state === 'ready' ? 'ready' : state === 'drain' ? 'draining' : 'out'
   const note = state === 'ready' ? '' : reason

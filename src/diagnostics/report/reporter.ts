@@ -1,9 +1,9 @@
 import type {
-  SiteBackend,
-  SiteEvent,
-  SiteJob,
-  SiteMoment,
-  SiteReport,
+  ReportBackend,
+  ReportEvent,
+  ReportJob,
+  ReportMoment,
+  HealthReport,
   TrafficHistory,
   TrafficSample,
   Verdict,
@@ -33,11 +33,11 @@ import { type BalancerHarm, HarmTracker, NO_HARM, rankOf } from './harm.ts'
 import { OnHarm } from './on-harm.ts'
 import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
 import { Past } from './past.ts'
-import * as report from './parts.ts'
+import * as parts from './parts.ts'
 import { headlineTroubles, isStarting, type Trouble, troublesOf, withoutEffects } from './troubles.ts'
 import { verdictOf } from './verdict.ts'
 
-export interface SiteDeps {
+export interface ReporterDeps {
   readonly sources: Sources
   readonly balancing: BalancerSource
   readonly supervisor: Supervisor
@@ -46,7 +46,7 @@ export interface SiteDeps {
   readonly config: () => AgentConfig
   /** False without a ring key. */
   readonly canAskOthers: boolean
-  readonly deploys: () => readonly SiteJob[]
+  readonly deploys: () => readonly ReportJob[]
 }
 
 /** Changes often come together. This pause makes one pass of them. Large sites pause up to 5 times as long. */
@@ -66,16 +66,16 @@ const RATE_VALID_MS = 5_000
 const PROBLEMS_MAX = 20
 
 /** Keeps the report of the whole site up to date: observe the facts, judge the harm, tell everybody. */
-export class Site implements SiteBackend {
+export class Reporter implements ReportBackend {
   readonly past: Past
-  readonly #deps: SiteDeps
+  readonly #deps: ReporterDeps
   readonly #tracker = new HarmTracker()
   readonly #changes = new Changes()
   readonly #others: OtherBalancers
   readonly #onHarm: OnHarm
-  readonly #listeners: Listeners<SiteEvent>
+  readonly #listeners: Listeners<ReportEvent>
   #own: BalancerHarm = NO_HARM
-  #moment: SiteMoment | undefined
+  #moment: ReportMoment | undefined
   #momentJson = ''
   #sample: TrafficSample | undefined
   #watchers = 0
@@ -87,9 +87,9 @@ export class Site implements SiteBackend {
   #passLoop: Promise<void> | undefined
   #isPassRequested = false
   /** Defined as soon as the agent begins to stop. */
-  #bye: SiteEvent | undefined
+  #bye: ReportEvent | undefined
 
-  constructor(deps: SiteDeps) {
+  constructor(deps: ReporterDeps) {
     const { clock, log, serf } = deps.sources
     const { journal, config } = deps
     this.#deps = deps
@@ -102,7 +102,7 @@ export class Site implements SiteBackend {
       node: serf.local().name,
       command: () => config().on_harm,
     })
-    this.#listeners = new Listeners('site', log)
+    this.#listeners = new Listeners('report', log)
   }
 
   async start(scope: Scope): Promise<void> {
@@ -138,24 +138,24 @@ export class Site implements SiteBackend {
     this.#listeners.notify(this.#bye)
   }
 
-  async moment(atMs?: number): Promise<SiteMoment> {
+  async moment(atMs?: number): Promise<ReportMoment> {
     this.#askedAtMs = this.#deps.sources.clock.nowMs()
     const now = this.#now()
-    return atMs === undefined || atMs >= now.atMs ? now : await this.past.momentAt(atMs, now.site)
+    return atMs === undefined || atMs >= now.atMs ? now : await this.past.momentAt(atMs, now.report)
   }
 
   /** Looks again, so that the answer is as new as the findings of `muster status`. */
   async verdict(): Promise<Verdict> {
     await this.#passQueue.run(() => this.#pass())
-    return this.#now().site.verdict
+    return this.#now().report.verdict
   }
 
   traffic(): TrafficHistory {
     return this.#deps.balancing.traffic.history()
   }
 
-  watch(listener: (event: SiteEvent) => void): () => void {
-    listener({ event: 'site', data: this.#now() })
+  watch(listener: (event: ReportEvent) => void): () => void {
+    listener({ event: 'report', data: this.#now() })
     if (this.#bye !== undefined) listener(this.#bye)
     const stop = this.#listeners.add(listener)
     let isWatching = true
@@ -207,7 +207,7 @@ export class Site implements SiteBackend {
     const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
     const mayChangeHeadline = this.#tracker.addSecond(this.#wallMs(), reading, otherRate)
     const areServersDue = second % this.#secondsForAllServers() === 0
-    const isQuiet = this.#own.harm === 'none' && this.#now().site.jobs.length === 0
+    const isQuiet = this.#own.harm === 'none' && this.#now().report.jobs.length === 0
     const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : areServersDue
     if (mayChangeHeadline || isPassDue) this.wake()
     if (areServersDue && reading !== undefined)
@@ -218,7 +218,7 @@ export class Site implements SiteBackend {
       this.#ownMessage(),
       this.#isWatched() || this.#tracker.traffic.isGettingSilent,
     )
-    if (this.#bye === undefined) this.#onHarm.update(this.#now().site.verdict)
+    if (this.#bye === undefined) this.#onHarm.update(this.#now().report.verdict)
   }
 
   #logFailure(failure: unknown): void {
@@ -232,21 +232,21 @@ export class Site implements SiteBackend {
     const { balancing } = this.#deps
     const atMs = this.#wallMs()
     const others = this.#others.messages(RATE_VALID_MS)
-    const site = reading?.site ?? { requests: 0, failed: 0, waiting: 0 }
+    const total = reading?.total ?? { requests: 0, failed: 0, waiting: 0 }
     const pools = Object.fromEntries(
       Object.entries(reading?.pools ?? {}).map(([pool, { requests, failed, waiting, answerMs }]) => [
         pool,
         { requests, failed, waiting, answerMs },
       ]),
     )
-    const servers = this.#now().site.pools.flatMap(({ name, servers }) =>
+    const servers = this.#now().report.pools.flatMap(({ name, servers }) =>
       servers.flatMap(({ id, address = '', isSlow }) => {
         const figures = reading && balancing.traffic.figuresOf(name, address, isSlow)
         return figures === undefined ? [] : [[id, figures] as const]
       }),
     )
     const balancers = Object.fromEntries(others.map(({ balancer, rate }) => [balancer, rate]))
-    this.#sample = { atMs, site, pools, balancers, servers: Object.fromEntries(servers) }
+    this.#sample = { atMs, total, pools, balancers, servers: Object.fromEntries(servers) }
     this.past.addTraffic(this.#sample)
     this.#listeners.notify({
       event: 'traffic',
@@ -290,24 +290,24 @@ export class Site implements SiteBackend {
     })
     const down = findings.filter(({ about }) => about.server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))
-    const site = this.#reportOf(facts, findings, troubles)
+    const report = this.#reportOf(facts, findings, troubles)
     // Each normal start has vague troubles. They are recorded only if they last, or affect users.
     const isLasting = atMs - (this.#own.sinceMs ?? 0) >= NOTABLE_MS
-    if (site.verdict.harm !== 'reserve' || troubles.some(one => !one.isVague))
-      this.past.record(site.verdict, atMs)
-    else if (isLasting || this.#own.wasFelt) this.past.recordSeldom(site.verdict, atMs)
-    const json = JSON.stringify(site)
+    if (report.verdict.harm !== 'reserve' || troubles.some(one => !one.isVague))
+      this.past.record(report.verdict, atMs)
+    else if (isLasting || this.#own.wasFelt) this.past.recordSeldom(report.verdict, atMs)
+    const json = JSON.stringify(report)
     if (json === this.#momentJson) return
     this.#momentJson = json
-    this.#moment = { atMs, site }
+    this.#moment = { atMs, report }
     this.past.add(this.#moment)
-    this.#listeners.notify({ event: 'site', data: { ...this.#moment, traffic: this.#sample } })
+    this.#listeners.notify({ event: 'report', data: { ...this.#moment, traffic: this.#sample } })
   }
 
-  #reportOf(facts: Facts, findings: readonly Finding[], troubles: readonly Trouble[]): SiteReport {
+  #reportOf(facts: Facts, findings: readonly Finding[], troubles: readonly Trouble[]): HealthReport {
     const { sources, balancing, config, canAskOthers, deploys } = this.#deps
     const { node, cluster, nowMs } = facts
-    const pools = report.poolsFor(facts, balancing.status(), canAskOthers)
+    const pools = parts.poolsFor(facts, balancing.status(), canAskOthers)
     const all = [this.#ownMessage(), ...this.#others.messages()]
     const verdict = verdictOf(all)
     const { isDown } = this.#tracker
@@ -318,9 +318,9 @@ export class Site implements SiteBackend {
       isOwn && isDown
         ? { code: 'haproxy-down', severity: 'wrong', about: { facts, name: node } }
         : (named[0]?.finding ?? findings.find(({ code }) => code === 'other-balancer'))
-    const server = finding && report.serverOf(finding)
-    const carried = finding?.code === 'pool-empty' ? '' : report.whoCarries(pools, server)
-    const summary = verdict.harm === 'none' ? report.calmSummary(pools) : carried
+    const server = finding && parts.serverOf(finding)
+    const carried = finding?.code === 'pool-empty' ? '' : parts.whoCarries(pools, server)
+    const summary = verdict.harm === 'none' ? parts.calmSummary(pools) : carried
     const problems = withoutEffects(troubles, isDown).filter(one => !named.includes(one))
     return {
       name: config().dashboard.name,
@@ -331,20 +331,20 @@ export class Site implements SiteBackend {
       next: finding === undefined || isStarting(finding) ? undefined : nextStepOf(finding),
       problems: problems.slice(0, PROBLEMS_MAX).map(({ words, finding }) => ({
         sentence: `${words}. ${causeOf(finding)}`,
-        server: report.serverOf(finding),
+        server: parts.serverOf(finding),
       })),
-      addresses: report.addressesFor(balancing.settings()),
-      balancers: report.balancersFor(facts, all, troubles),
+      addresses: parts.addressesFor(balancing.settings()),
+      balancers: parts.balancersFor(facts, all, troubles),
       pools,
-      routes: report.routesFor(balancing.settings(), sources.certificates()),
-      jobs: [...deploys(), ...report.jobsFor(facts, findings)],
+      routes: parts.routesFor(balancing.settings(), sources.certificates()),
+      jobs: [...deploys(), ...parts.jobsFor(facts, findings)],
       changes: this.#changes.list(Math.ceil(nowMs) + 1),
     }
   }
 
-  #now(): SiteMoment {
-    const { site } = this.#moment as SiteMoment // `start` has made one
-    return { atMs: this.#wallMs(), site, traffic: this.#sample }
+  #now(): ReportMoment {
+    const { report } = this.#moment as ReportMoment // `start` has made one
+    return { atMs: this.#wallMs(), report, traffic: this.#sample }
   }
 
   #wallMs(): number {
@@ -353,7 +353,7 @@ export class Site implements SiteBackend {
 
   #ownMessage(): HarmMessage {
     const balancer = this.#deps.sources.serf.local().name
-    return { ...this.#own, balancer, rate: Math.ceil(this.#sample?.site.requests ?? 0) }
+    return { ...this.#own, balancer, rate: Math.ceil(this.#sample?.total.requests ?? 0) }
   }
 
   #isWatched(): boolean {
@@ -362,7 +362,7 @@ export class Site implements SiteBackend {
 
   /** Returns the time between two readings of the servers' counters: 1 to 5 s. */
   #secondsForAllServers(): number {
-    const servers = this.#moment?.site.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
+    const servers = this.#moment?.report.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
     return Math.min(5, Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND)))
   }
 }

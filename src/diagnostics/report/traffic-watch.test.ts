@@ -11,11 +11,11 @@ function watchAfter(end: typeof GAVE_UP, clients: readonly string[], isAnswering
   const earlyEnds = clients.map(
     (client): AccessRecord => ({ ...request, ...end, client, pool: 'web', server: 'web-1' }),
   )
-  const site = { requests: 10, failed: 4, waiting: 0 }
+  const total = { requests: 10, failed: 4, waiting: 0 }
   const counts = { requestCount: 10, failedCount: 4, abandonedCount: end === GAVE_UP ? 4 : 0 }
-  const web = { ...site, ...counts, isAnswering, queued: 0, hasWaited: false }
+  const web = { ...total, ...counts, isAnswering, queued: 0, hasWaited: false }
   const watch = new TrafficWatch()
-  watch.add({ atMs: 1_000, site, pools: { web }, earlyEnds }, 0)
+  watch.add({ atMs: 1_000, total, pools: { web }, earlyEnds }, 0)
   return watch
 }
 

@@ -46,11 +46,11 @@ export class TrafficWatch {
    */
   add(reading: Reading, otherRate: number): boolean {
     const before = JSON.stringify(this.warnings())
-    const { atMs, site } = reading
+    const { atMs, total } = reading
     this.#readings = [...this.#readings, reading].slice(-RECENT_READINGS)
     this.#causes.add(reading.earlyEnds, atMs)
     this.#visitors = reading.visitors ?? this.#visitors
-    this.#rates = [...this.#rates, site.requests].slice(-BUSY.seconds - SILENT_SECONDS)
+    this.#rates = [...this.#rates, total.requests].slice(-BUSY.seconds - SILENT_SECONDS)
     const rate = this.#rateBeforeSilence(SILENT_SECONDS)
     if (rate !== undefined) this.#silence ??= { rate, atMs }
     // A single request of a scanner does not end a silence.
@@ -87,7 +87,7 @@ export class TrafficWatch {
   /** Returns the share of requests that fail now. 0 if none has failed in the last second. */
   failedShare(): number {
     const last = this.#readings.slice(-SHARE_READINGS)
-    const failing = last.slice(last.findLastIndex(({ site }) => site.failed === 0) + 1)
+    const failing = last.slice(last.findLastIndex(({ total }) => total.failed === 0) + 1)
     const pools = failing.flatMap(reading => Object.values(reading.pools))
     return sumOf(pools, 'failedCount') / Math.max(1, sumOf(pools, 'requestCount'))
   }

@@ -31,7 +31,7 @@ interface Counts {
 export interface Reading {
   /** Wall clock time. */
   readonly atMs: number
-  readonly site: Figures
+  readonly total: Figures
   readonly pools: Readonly<Record<string, PoolReading>>
   /** Requests that have ended before their answer was complete. Empty without an access log. */
   readonly earlyEnds: readonly AccessRecord[]
@@ -145,10 +145,10 @@ export class TrafficMeter {
       ] as const
     })
     const all = pools.map(([, figures]) => figures)
-    const site = sumFigures(all, 1, sumOf(all, 'waiting'))
+    const total = sumFigures(all, 1, sumOf(all, 'waiting'))
     const reading = {
       atMs: Math.round(clock.wallMs()),
-      site,
+      total,
       pools: Object.fromEntries(pools),
       earlyEnds: earlyEnds ?? [],
       visitors,
@@ -221,8 +221,8 @@ export class TrafficMeter {
 
   #keep(reading: Reading): void {
     const { seconds, hour, totals } = this.#history
-    const { atMs, site, pools } = reading
-    if (seconds.push({ atMs, ...site }) > SECONDS_KEPT) seconds.shift()
+    const { atMs, total, pools } = reading
+    if (seconds.push({ atMs, ...total }) > SECONDS_KEPT) seconds.shift()
     if (++this.#readingCount % 10 === 0) {
       const ten = seconds.slice(-10)
       const figures = sumFigures(ten, 10, Math.max(...ten.map(({ waiting }) => waiting)))

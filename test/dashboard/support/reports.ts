@@ -1,5 +1,5 @@
 /** Hand-written states of a site, which a real ring shows only with much effort. */
-import type { SitePool, SiteReport, SiteServer } from '../../../src/api/index.ts'
+import type { ReportPool, HealthReport, ReportServer } from '../../../src/api/index.ts'
 
 /** The agent's clock. It is years behind that of the browser. */
 export const NOW_MS = Date.UTC(2020, 11, 18, 14, 3, 52)
@@ -25,9 +25,9 @@ const drained = {
 function pool(
   name: string,
   count: number,
-  unusual: Record<number, Partial<SiteServer>> = {},
-): SitePool {
-  const servers = Array.from({ length: count }, (_, index): SiteServer => {
+  unusual: Record<number, Partial<ReportServer>> = {},
+): ReportPool {
+  const servers = Array.from({ length: count }, (_, index): ReportServer => {
     const member = `${name}-${index + 1}`
     const names = {
       id: `${name}/${member}:3000`,
@@ -44,7 +44,7 @@ function change(agoS: number, what: string, why: string, who = '') {
   return { atMs: NOW_MS - agoS * 1000, what, why, who, isTrouble: what.includes('crashed') }
 }
 
-const well: SiteReport = {
+const well: HealthReport = {
   name: 'shop',
   colour: '#6d4bb0',
   node: 'lb-1',
@@ -62,7 +62,7 @@ const well: SiteReport = {
   changes: [change(2750, 'web was restarted', 'one server after another', 'anna@lb-1')],
 }
 
-const crashing: SiteReport = {
+const crashing: HealthReport = {
   ...well,
   verdict: {
     harm: 'reserve',
@@ -95,7 +95,7 @@ const crashing: SiteReport = {
 }
 
 const bad = BAD_TEXT
-export const SITES = {
+export const REPORTS = {
   well,
   crashing,
   hurt: {
@@ -170,4 +170,4 @@ export const SITES = {
     jobs: [{ title: bad, note: bad }],
     changes: [change(5, bad, bad, bad)],
   },
-} satisfies Record<string, SiteReport>
+} satisfies Record<string, HealthReport>

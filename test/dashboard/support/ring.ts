@@ -63,7 +63,7 @@ export class Ring implements AsyncDisposable {
   }
 
   async verdict(): Promise<Verdict> {
-    return (await apiRequest(this.lb.socket, 'GET /v1/site')).site.verdict
+    return (await apiRequest(this.lb.socket, 'GET /v1/report')).report.verdict
   }
 
   /** Opens the link that `muster dashboard` prints. */

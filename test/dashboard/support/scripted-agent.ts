@@ -6,11 +6,11 @@ import type { AddressInfo } from 'node:net'
 import type {
   Figures,
   HostReport,
-  SiteEvent,
-  SiteReport,
+  ReportEvent,
+  HealthReport,
   TrafficSample,
 } from '../../../src/api/index.ts'
-import { BAD_TEXT, NOW_MS, SITES } from './reports.ts'
+import { BAD_TEXT, NOW_MS, REPORTS } from './reports.ts'
 
 const PAGE = new URL('../../../dist/page.html.br', import.meta.url)
 const HOST: HostReport = {
@@ -30,7 +30,7 @@ const HOST: HostReport = {
   ],
 }
 
-export class ScriptedSite implements AsyncDisposable {
+export class ScriptedAgent implements AsyncDisposable {
   /** Method and address of each action that the page has asked for. */
   readonly actions: string[] = []
   /** A frozen agent sends nothing. */
@@ -40,15 +40,15 @@ export class ScriptedSite implements AsyncDisposable {
   readonly streams = new Set<ServerResponse>()
   readonly #server = createServer((request, response) => this.#answer(request, response))
   readonly #timer = setInterval(() => this.#tick(), 1000)
-  #site: SiteReport
+  #report: HealthReport
   #nowMs = NOW_MS
 
-  private constructor(site: SiteReport) {
-    this.#site = site
+  private constructor(report: HealthReport) {
+    this.#report = report
   }
 
-  static async start(site: SiteReport): Promise<ScriptedSite> {
-    const scripted = new ScriptedSite(site)
+  static async start(report: HealthReport): Promise<ScriptedAgent> {
+    const scripted = new ScriptedAgent(report)
     await once(scripted.#server.listen(0, '127.0.0.1'), 'listening')
     return scripted
   }
@@ -57,12 +57,12 @@ export class ScriptedSite implements AsyncDisposable {
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}/#code=${code}`
   }
 
-  show(site: SiteReport): void {
-    this.#site = site
-    this.send({ event: 'site', data: this.#moment(site, this.#nowMs) })
+  show(report: HealthReport): void {
+    this.#report = report
+    this.send({ event: 'report', data: this.#moment(report, this.#nowMs) })
   }
 
-  send({ event, data }: SiteEvent): void {
+  send({ event, data }: ReportEvent): void {
     if (this.isFrozen) return
     for (const stream of this.streams)
       stream.write(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`)
@@ -80,11 +80,11 @@ export class ScriptedSite implements AsyncDisposable {
 
   #tick(): void {
     this.#nowMs += 1000
-    this.send({ event: 'traffic', data: sampleOf(this.#site, this.#nowMs) })
+    this.send({ event: 'traffic', data: sampleOf(this.#report, this.#nowMs) })
   }
 
-  #moment(site: SiteReport, atMs: number) {
-    return { atMs, site, traffic: sampleOf(site, atMs) }
+  #moment(report: HealthReport, atMs: number) {
+    return { atMs, report, traffic: sampleOf(report, atMs) }
   }
 
   #answer({ method, url = '', headers }: IncomingMessage, response: ServerResponse): unknown {
@@ -101,18 +101,19 @@ export class ScriptedSite implements AsyncDisposable {
         return json({ key, user: 'anna', role: key })
       case '/v1/stream':
         this.streams.add(response.on('close', () => this.streams.delete(response)))
-        return this.show(this.#site)
-      case '/v1/site': {
+        return this.show(this.#report)
+      case '/v1/report': {
         const atMs = Number(query.get('at') ?? this.#nowMs)
         if (atMs < NOW_MS - 3_000_000) return json({ error: 'unknown' }, 404)
-        return json(this.#moment(atMs < NOW_MS - 154_000 ? SITES.well : this.#site, atMs))
+        return json(this.#moment(atMs < NOW_MS - 154_000 ? REPORTS.well : this.#report, atMs))
       }
       case '/v1/traffic':
         return json({ seconds: this.#history(600, 1000), hour: this.#history(360, 10_000), totals: {} })
       case '/v1/host':
         return json(HOST)
       case '/v1/logs': {
-        const last = this.#site === SITES.bad ? BAD_TEXT : 'Error: connect ECONNREFUSED 10.0.0.31:5432'
+        const last =
+          this.#report === REPORTS.bad ? BAD_TEXT : 'Error: connect ECONNREFUSED 10.0.0.31:5432'
         const lines = ['listening on 3000', last].map(line => ({
           line,
           at: new Date(NOW_MS - 5_000).toISOString(),
@@ -129,14 +130,14 @@ export class ScriptedSite implements AsyncDisposable {
   #history(count: number, stepMs: number) {
     return Array.from({ length: count }, (_, index) => {
       const atMs = this.#nowMs - (count - 1 - index) * stepMs
-      const isEarlier = this.#site === SITES.hurt && atMs < NOW_MS - 20_000
-      return { atMs, ...sampleOf(isEarlier ? SITES.well : this.#site, atMs).site }
+      const isEarlier = this.#report === REPORTS.hurt && atMs < NOW_MS - 20_000
+      return { atMs, ...sampleOf(isEarlier ? REPORTS.well : this.#report, atMs).total }
     })
   }
 }
 
 /** Each server that is ready gets a share. Requests wait if users are harmed. */
-function sampleOf({ pools, verdict }: SiteReport, atMs: number): TrafficSample {
+function sampleOf({ pools, verdict }: HealthReport, atMs: number): TrafficSample {
   const rate = 60 + 5 * Math.sin(atMs / 400_000) + 3 * Math.sin(atMs / 7_000) * Math.sin(atMs / 17_000)
   const figures = (servers: readonly { state: string }[]): Figures => {
     const requests = Math.round(rate * servers.filter(({ state }) => state === 'ready').length)
@@ -145,7 +146,7 @@ function sampleOf({ pools, verdict }: SiteReport, atMs: number): TrafficSample {
   const all = pools.flatMap(({ servers }) => servers)
   return {
     atMs,
-    site: { ...figures(all), waiting: verdict.harm === 'users' ? 893 : 0 },
+    total: { ...figures(all), waiting: verdict.harm === 'users' ? 893 : 0 },
     pools: Object.fromEntries(pools.map(({ name, servers }) => [name, figures(servers)])),
     servers: Object.fromEntries(all.map(server => [server.id, figures([server])])),
     balancers: { 'lb-2': 0 },
