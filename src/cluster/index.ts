@@ -9,5 +9,20 @@ export { pingBalancers } from './joining/ping-balancers.ts'
 export { joinEarly, startJoining, untilStarted } from './joining/start-joining.ts'
 export { type Peers, startPeers } from './peers/peers.ts'
 export { answerQuery, askBalancers, balancersIn, isOwnQuery, otherBalancers } from './tags/balancers.ts'
-export { type Endpoint, isHostLocal, mayHaveServers, poolTag, readEndpoints } from './tags/endpoints.ts'
-export { assertTagsFit, CONTAINER_TAG, NodeTags, ROUTES_TAG } from './tags/node-tags.ts'
+export {
+  type Endpoint,
+  isHostLocal,
+  namedServers,
+  readEndpoints,
+  serverName,
+} from './tags/endpoints.ts'
+export { assertTagsFit, NodeTags } from './tags/node-tags.ts'
+export {
+  isBalancer,
+  isContainerAgent,
+  mayHaveServers,
+  poolsIn,
+  routesVersionIn,
+  unreadyPoolsIn,
+  usesPortOfPool,
+} from './tags/tags.ts'

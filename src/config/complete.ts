@@ -1,5 +1,6 @@
 import { isIP } from 'node:net'
 import { type Address, messageOf } from '../base/index.ts'
+import { isBalancer, poolsIn, poolTag, withBalancerRole } from '../cluster/tags/tags.ts'
 import { replicasOf, type ServiceSpec } from '../supervisor/index.ts'
 import { parseHandler } from '../handlers/index.ts'
 import type { ConfigWorld } from './drivers/world.ts'
@@ -197,13 +198,12 @@ function tagsOf(
       'cluster.tags_file',
       'not allowed together with node.tags; put the tags into the file',
     )
-  for (const key of Object.keys(node.tags))
-    if (key.startsWith('pool.'))
-      report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.pool`)
+  for (const key of poolsIn(node.tags).map(poolTag))
+    report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.pool`)
   const usesTagsFile = tags_file !== undefined && engine === 'muster'
   const tags = usesTagsFile ? readTagsFile(tags_file, world, report) : node.tags
   // Members find the balancers by this role.
-  return balancer === undefined ? tags : { ...tags, role: tags['role'] ?? 'balancer' }
+  return balancer === undefined ? tags : withBalancerRole(tags)
 }
 
 function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Reporter): void {
@@ -213,7 +213,7 @@ function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Report
     if (wildcard !== undefined && acme.dns_hook === undefined)
       report.problem(setting, `${wildcard} needs acme.dns_hook, because the authority checks it in DNS`)
     if ((tls?.hosts.length ?? 0) === 0) continue
-    if ((node.tags['role'] ?? 'balancer') !== 'balancer')
+    if (!isBalancer(withBalancerRole(node.tags)))
       report.problem(
         setting,
         'needs the tag role=balancer, by which balancers find each other; remove node.tags.role',

@@ -18,8 +18,7 @@ import {
   USER_CHARACTERS_MAX,
 } from '../pool/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
-import { balancersIn, otherBalancers, poolTag } from '../cluster/index.ts'
-import { namedServers } from '../providers/index.ts'
+import { balancersIn, namedServers, otherBalancers, poolsIn } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
 import {
   askAboutDrain,
@@ -195,9 +194,7 @@ export class OperatorDrains {
     if ([...answers.values()].some(isKnownTo)) return
     // A dead server is not in HAProxy. The drain is in force when it comes back.
     const isInPool = ({ tags }: SerfMember) =>
-      Object.keys(tags).some(key =>
-        pool === undefined ? key.startsWith('pool.') : key === poolTag(pool),
-      )
+      poolsIn(tags).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
     if (members.some(one => one.name === server && one.status === 'failed' && isInPool(one))) return
     const place = pool === undefined ? 'any pool' : `pool ${pool}`

@@ -3,7 +3,7 @@ import { type Address, type Clock, formatAddress } from '../base/index.ts'
 import type { ServerStatistics } from '../haproxy/index.ts'
 import { memberOf, poolOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
-import { poolTag } from '../cluster/index.ts'
+import { unreadyPoolsIn } from '../cluster/index.ts'
 import type { BalancerForDrains, PoolServer } from './balancer-drains.ts'
 import { encodePoolAnswer, type LastServerUse, type PoolRequest } from './queries.ts'
 import { type PoolNeighbour, Turns } from './turns.ts'
@@ -71,7 +71,7 @@ export class PoolAnswers {
     // These members run a service of the pool that is not ready.
     const unready = this.#deps.serf
       .members()
-      .filter(({ status, tags }) => status === 'alive' && tags[poolTag(pool)] === '')
+      .filter(({ status, tags }) => status === 'alive' && unreadyPoolsIn(tags).includes(pool))
     const neighbours: PoolNeighbour[] = [
       ...present.map(one => ({ member: memberOf(one), isInTraffic: this.#isAvailable(one) })),
       ...unready.map(({ name }) => ({ member: name, isInTraffic: false })),

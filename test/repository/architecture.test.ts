@@ -50,7 +50,6 @@ const below: Record<string, readonly string[]> = {
     'base',
   ],
   drain: [
-    'providers',
     'cluster',
     'messages',
     'api',
@@ -189,7 +188,9 @@ const everyLocal = files
   .flatMap(name => importsOf(join(src, name)))
   .filter(found => found.target.startsWith('.'))
   .map(found => ({ ...found, to: relative(src, resolve(root, dirname(found.file), found.target)) }))
-const local = everyLocal.filter(({ to }) => !to.startsWith('../'))
+/** Says what tags mean. It imports nothing, so each module may import it. */
+const TAGS = 'cluster/tags/tags.ts'
+const local = everyLocal.filter(({ to }) => !to.startsWith('../') && to !== TAGS)
 const moduleOf = (path: string) => path.replace(/^src\//, '').split('/')[0] as string
 
 test('every module has its place in the picture', () => {
@@ -224,6 +225,17 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
     ({ file, to }) => !(moduleOf(file) === 'dashboard' && to === 'api/report.ts'),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
+})
+
+test('only cluster/tags knows how the tags of pools and the role of balancers are written', () => {
+  const readsTag = /['`]pool\.(['`]|\$\{)|(\['role'\]|\.role)[^\n]*'(balancer|backend)'/
+  const readers = files.filter(
+    name =>
+      !/^cluster\/tags\/|\.test\.ts$/.test(name) &&
+      readsTag.test(readFileSync(join(src, name), 'utf8')),
+  )
+  expect(readers).toEqual([])
+  expect(importsOf(join(src, TAGS))).toEqual([])
 })
 
 test('the product loads test tools only when one of their commands is called', () => {

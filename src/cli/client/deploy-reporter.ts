@@ -2,6 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { apiRequest, type DeployProgress, type MemberReport, NotFoundError } from '../../api/index.ts'
 import { sleep, systemClock } from '../../base/index.ts'
+import { isBalancer } from '../../cluster/tags/tags.ts'
 import { userName } from '../options/user-name.ts'
 
 type Step = Pick<DeployProgress, 'done' | 'total' | 'now' | 'end'>
@@ -93,6 +94,6 @@ export async function stopDeploy(socket: string, service: string): Promise<void>
 
 export function balancersAmong(members: readonly MemberReport[]): string[] {
   return members
-    .filter(({ status, tags }) => status === 'alive' && tags['role'] === 'balancer')
+    .filter(({ status, tags }) => status === 'alive' && isBalancer(tags))
     .map(({ name }) => name)
 }

@@ -1,5 +1,6 @@
 import { apiRequest, NotFoundError, type ServiceReport, type TrafficReport } from '../../api/index.ts'
 import { messageOf, sleep, systemClock } from '../../base/index.ts'
+import { poolsIn } from '../../cluster/tags/tags.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { balancersAmong, DeployReporter } from '../client/deploy-reporter.ts'
 import { joinNames } from '../output/drain-text.ts'
@@ -150,7 +151,7 @@ async function hostsWith({ socket, service }: Target): Promise<{
         const { services, balancer } = await apiRequest(socket, 'GET /v1/status', { node: name })
         return { name, services, pools: balancer?.pools ?? [] }
       } catch (failure) {
-        const hasPool = Object.keys(tags).some(key => key.startsWith('pool.'))
+        const hasPool = poolsIn(tags).length > 0
         if (!hasPool) return { name, services: [], pools: [] }
         throw failure
       }
@@ -167,7 +168,7 @@ async function hostsWith({ socket, service }: Target): Promise<{
   const lost = members
     .filter(({ status }) => status === 'failed')
     .flatMap(({ name: node, tags }) => {
-      const pool = pools.find(one => tags[`pool.${one}`] !== undefined)
+      const pool = pools.find(name => poolsIn(tags).includes(name))
       const isServing = serving.some(id => id?.startsWith(`${pool}/${node}:`))
       return pool === undefined ? [] : [{ node, pool, isServing }]
     })

@@ -1,4 +1,5 @@
 import { ipFromBytes, parseHostPort, systemClock, systemRandom } from '../../base/index.ts'
+import { isBalancer as hasBalancerRole } from '../../cluster/tags/tags.ts'
 import { askForMembers, Keyring, type PushPullNode } from '../../memberlist/index.ts'
 import { decodeBase64, decodeTags } from '../../serf/index.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
@@ -46,6 +47,6 @@ async function askPeer(peer: string, key: string | undefined): Promise<RingFacts
 
 function toMember({ name, addr, meta, state }: PushPullNode): RingMember[] {
   if (state >= DEAD) return [] // its name is free
-  const isBalancer = decodeTags(meta).tags['role'] === 'balancer'
+  const isBalancer = hasBalancerRole(decodeTags(meta).tags)
   return [{ name, ip: ipFromBytes(addr) ?? '', isBalancer }]
 }

@@ -1,5 +1,6 @@
 import { apiRequest } from '../../api/index.ts'
 import { MusterError, sleep, systemClock } from '../../base/index.ts'
+import { isBalancer } from '../../cluster/tags/tags.ts'
 
 /** The agent was started, but does not do its work yet. systemd keeps it running. */
 export class StartTimeoutError extends MusterError {
@@ -21,9 +22,7 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
       answer => answer.members,
       () => undefined,
     )
-    const seesBalancer = members?.some(
-      ({ status, tags }) => status === 'alive' && tags['role'] === 'balancer',
-    )
+    const seesBalancer = members?.some(({ status, tags }) => status === 'alive' && isBalancer(tags))
     if (members !== undefined && (seesBalancer === true || !hasBalancer)) return
     if (systemClock.nowMs() > endMs)
       throw new StartTimeoutError(

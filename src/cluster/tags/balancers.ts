@@ -1,5 +1,6 @@
 /** Finds the balancers of the cluster, and sends them Serf queries. */
 import type { Engine, SerfEvent } from '../../serf/index.ts'
+import { BALANCER_ROLE, isBalancer } from './tags.ts'
 
 /** Muster's own queries. They are hidden from event handlers and from `GET /v1/events`. */
 const OWN_QUERIES = ['muster-drain', 'muster-drains', 'muster-why', 'muster-harm'] as const
@@ -13,7 +14,7 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
 export function balancersIn(serf: Pick<Engine, 'members'>): string[] {
   return serf
     .members()
-    .filter(member => member.status === 'alive' && member.tags['role'] === 'balancer')
+    .filter(member => member.status === 'alive' && isBalancer(member.tags))
     .map(member => member.name)
 }
 
@@ -32,7 +33,7 @@ export async function askBalancers<T>(
   query: { readonly name: OwnQuery; readonly payload: Uint8Array; readonly timeoutMs: number },
   decode: (payload: Uint8Array) => T | undefined,
 ): Promise<Map<string, T>> {
-  const filters = { tags: { role: '^balancer$' } }
+  const filters = { tags: { role: `^${BALANCER_ROLE}$` } }
   const responders = new Set<string>()
   const answers = new Map<string, T>()
   const directTo = otherBalancers(serf)

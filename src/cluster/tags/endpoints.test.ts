@@ -1,12 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import {
-  ENDPOINTS_PER_MEMBER_MAX,
-  formatPoolTag,
-  isHostLocal,
-  poolTag,
-  readEndpoints,
-} from './endpoints.ts'
+import { ENDPOINTS_PER_MEMBER_MAX, formatPoolTag, isHostLocal, readEndpoints } from './endpoints.ts'
+import { poolTag } from './tags.ts'
 
 const read = (tags: Record<string, string>) => readEndpoints(tags, 'web')
 

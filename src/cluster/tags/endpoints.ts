@@ -10,7 +10,9 @@
  *
  * If a member has both forms, only Muster's counts. The plain one is then for other software.
  */
-import { isPoolName } from '../../pool/index.ts'
+import { isPoolName, type NamedServer } from '../../pool/index.ts'
+import type { SerfMember } from '../../serf/index.ts'
+import { isPlainBackend, poolsIn, poolTag, type Tags } from './tags.ts'
 
 /** One server of a member. Ports are 1 to 65535, weights 0 to 256. */
 export interface Endpoint {
@@ -36,31 +38,39 @@ export const ENDPOINTS_PER_MEMBER_MAX = 512
 /** A tag with more endpoints has ranges. */
 export const ENDPOINTS_WITHOUT_RANGES_MAX = 32
 
-const POOL_PREFIX = 'pool.'
 const ENDPOINTS = /^(\d{1,5})(?:-(\d{1,5}))?(?:\*(\d{1,3}))?([!?])?$/
 
 /** Reads a member's tags. Skips invalid parts. `plainPool` is the default of the tag `pool`. */
-export function readEndpoints(
-  tags: Readonly<Record<string, string>>,
-  plainPool: string,
-): EndpointReading {
-  const poolTags = Object.keys(tags).filter(key => key.startsWith(POOL_PREFIX))
-  if (poolTags.length === 0)
-    return tags['role'] === 'backend' ? readPlain(tags, plainPool) : { endpoints: [], refused: [] }
+export function readEndpoints(tags: Tags, plainPool: string): EndpointReading {
+  if (isPlainBackend(tags)) return readPlain(tags, plainPool)
   const endpoints: Endpoint[] = []
   const refused: string[] = []
-  for (const key of poolTags.sort()) {
+  for (const pool of poolsIn(tags).sort()) {
     const countMax = ENDPOINTS_PER_MEMBER_MAX - endpoints.length
-    const reading = readPool(key.slice(POOL_PREFIX.length), tags[key] ?? '', countMax)
+    const reading = readPool(pool, tags[poolTag(pool)] ?? '', countMax)
     endpoints.push(...reading.endpoints)
     refused.push(...reading.refused)
   }
   return { endpoints, refused }
 }
 
-/** True also while the member's services are not ready. */
-export function mayHaveServers(tags: Readonly<Record<string, string>>): boolean {
-  return tags['role'] === 'backend' || Object.keys(tags).some(key => key.startsWith(POOL_PREFIX))
+/** Returns the servers that members announce. */
+export function namedServers(members: readonly SerfMember[]): NamedServer[] {
+  return members.flatMap(member => {
+    // 'web' is the usual `plain_pool`. Only balancers have this setting.
+    const { endpoints } = readEndpoints(member.tags, 'web')
+    const nameOf = (endpoint: Endpoint) => serverName(member, endpoint, endpoints)
+    return endpoints.map(endpoint => ({ ...endpoint, name: nameOf(endpoint), ip: member.ip }))
+  })
+}
+
+/** Returns the member's name, with the port if the member has several servers in the pool. */
+export function serverName(
+  member: SerfMember,
+  { pool, port }: Endpoint,
+  all: readonly Endpoint[],
+): string {
+  return all.filter(other => other.pool === pool).length === 1 ? member.name : `${member.name}:${port}`
 }
 
 /** Makes the value of a pool's tag. Sorts endpoints by port, so their order does not matter. */
@@ -88,10 +98,6 @@ export function shortenPoolTag(value: string): string {
   const texts = value.split('+')
   const single = texts.findLastIndex(text => !text.includes('-'))
   return texts.toSpliced(single, 1).join('+') // -1 is the last range
-}
-
-export function poolTag(pool: string): string {
-  return POOL_PREFIX + pool
 }
 
 /** True for loopback, link-local and wildcard addresses, which other hosts cannot use. */
@@ -135,7 +141,7 @@ function readRange(pool: string, text: string): Endpoint[] | undefined {
   return Array.from({ length }, (_, i) => ({ pool, port: first + i, weight, state, ...origin }))
 }
 
-function readPlain(tags: Readonly<Record<string, string>>, plainPool: string): EndpointReading {
+function readPlain(tags: Tags, plainPool: string): EndpointReading {
   const pool = tags['pool'] ?? plainPool
   const port = tags['port'] === undefined ? PLAIN_PORT : readNumber(tags['port'])
   const weight = tags['weight'] === undefined ? undefined : readNumber(tags['weight'])

@@ -10,14 +10,8 @@ import {
 } from '../../supervisor/index.ts'
 import type { TagsFile } from '../drivers/tags-file.ts'
 import { otherBalancers } from './balancers.ts'
-import { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, poolTag, shortenPoolTag } from './endpoints.ts'
-
-type Tags = Readonly<Record<string, string>>
-
-/** Its value changes with the host names that labels of this member's containers ask for. */
-export const ROUTES_TAG = 'muster.routes'
-/** The agent is the main process of a container, so its services end with it. */
-export const CONTAINER_TAG = 'muster.container'
+import { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, shortenPoolTag } from './endpoints.ts'
+import { CONTAINER_TAG, poolTag, ROUTES_TAG, type Tags } from './tags.ts'
 
 interface OwnEndpoint extends ServiceEndpoint {
   readonly state: 'down' | 'ready' | 'draining'
@@ -71,7 +65,8 @@ export class NodeTags {
     const running = this.#deps.supervisor.services().flatMap((status): OwnEndpoint[] => {
       const { endpoint } = status
       if (endpoint === undefined) return []
-      const isSame = (one: ServiceEndpoint) => one.pool === endpoint.pool && one.port === endpoint.port
+      const isSame = (other: ServiceEndpoint) =>
+        other.pool === endpoint.pool && other.port === endpoint.port
       const { weight } = configured.find(isSame) ?? endpoint // a new weight needs no restart
       return [{ ...endpoint, weight, state: this.#stateOf(status) }]
     })
@@ -193,9 +188,9 @@ export class NodeTags {
   #fittingContainers(): OwnEndpoint[] {
     const ownTags = this.#tagsWithoutPools()
     const fitting: ServiceEndpoint[] = []
-    for (const one of this.#containers)
-      if (this.#doFitWith(ownTags, [...fitting, one])) fitting.push(one)
-    return fitting.map(one => ({ ...one, state: 'ready', isLabeled: true }))
+    for (const container of this.#containers)
+      if (this.#doFitWith(ownTags, [...fitting, container])) fitting.push(container)
+    return fitting.map(container => ({ ...container, state: 'ready', isLabeled: true }))
   }
 
   #doFitWith(ownTags: Tags, containers: readonly ServiceEndpoint[]): boolean {
@@ -235,7 +230,7 @@ export function assertTagsFit(
   const counted = [...pools.values()].flatMap(endpoints =>
     endpoints.length > ENDPOINTS_WITHOUT_RANGES_MAX ? endpoints.slice(0, RANGES_MIN) : endpoints,
   )
-  const longest = counted.map((one): OwnEndpoint => ({ ...one, state: 'draining' }))
+  const longest = counted.map((endpoint): OwnEndpoint => ({ ...endpoint, state: 'draining' }))
   encodeTags(withPools(ownTags, [...pools.keys()], longest))
 }
 

@@ -1,5 +1,6 @@
 /** Groups facts into cases. A finding and its sentence are about one case. */
 import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
+import { poolsIn } from '../../cluster/index.ts'
 import { type GuardReport, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { Code, Warning } from '../../messages/index.ts'
 import type { DrainFacts, Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
@@ -75,9 +76,7 @@ export function poolsOf({ server, service, member }: Case): string[] {
   const poolsOfEndpoints = (member?.endpoints ?? []).map(({ pool }) => pool)
   // If a service is not ready, the tag of its pool is empty, and the member has no endpoint for
   // it.
-  const poolTags = Object.keys(member?.tags ?? {}).filter(key => key.startsWith('pool.'))
-  const taggedPools = poolTags.map(key => key.slice('pool.'.length))
-  return [...poolsOfEndpoints, ...taggedPools]
+  return [...poolsOfEndpoints, ...poolsIn(member?.tags ?? {})]
 }
 
 /** True if a record or a drain with this name is about the case's server or member. */

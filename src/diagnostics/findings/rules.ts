@@ -1,5 +1,6 @@
 /** Lists of rules for findings. In each list, causes come before their symptoms. */
 import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
+import { isBalancer as hasBalancerRole, unreadyPoolsIn } from '../../cluster/index.ts'
 import {
   type BalancerProblem,
   type CheckCode,
@@ -142,9 +143,7 @@ type Tagged = Pick<MemberFacts, 'tags'>
 
 /** Finds a pool whose tag is empty. Then the member's service for this pool is not ready. */
 export function unreadyPool({ member }: { readonly member?: Tagged | undefined }): string | undefined {
-  const tags = Object.entries(member?.tags ?? {})
-  const tag = tags.find(([key, value]) => key.startsWith('pool.') && value === '')
-  return tag?.[0].slice('pool.'.length)
+  return unreadyPoolsIn(member?.tags ?? {})[0]
 }
 
 function isOnWrongPort({ service }: Case): boolean {
@@ -171,7 +170,7 @@ const isRecovering = (c: Case) =>
 /** True if a drained server still gets traffic, because its pool has no other live server. */
 const isDrainSuspended = ({ drain }: Case) => drain?.heldBack !== undefined
 const isStopBlocked = hasWarning('stop-waits')
-const isBalancer = ({ member }: Case) => member?.tags['role'] === 'balancer'
+const isBalancer = ({ member }: Case) => hasBalancerRole(member?.tags ?? {})
 /**
  * True for a member without a known server or service. False for this node if it is a balancer.
  */

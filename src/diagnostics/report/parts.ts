@@ -7,6 +7,7 @@ import type {
   ReportServer,
 } from '../../api/index.ts'
 import { formatAddress, formatCount, groupBy, parseHostPort } from '../../base/index.ts'
+import { isBalancer } from '../../cluster/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
 import { type Case, type Finding, makeCases, poolsOf } from '../findings/cases.ts'
 import type { DrainFacts, Facts } from '../findings/facts.ts'
@@ -151,7 +152,7 @@ export function balancersFor(
 ): ReportBalancer[] {
   const [ownProblem] = troubles.flatMap(({ finding }) => OWN_PROBLEMS[finding.code] ?? [])
   const others = members.filter(
-    one => one.tags['role'] === 'balancer' && one.name !== node && one.status !== 'left',
+    one => isBalancer(one.tags) && one.name !== node && one.status !== 'left',
   )
   return [{ name: node, status: 'alive' }, ...others.toSorted((a, b) => byName(a.name, b.name))].map(
     ({ name, status }) => {

@@ -17,6 +17,7 @@ import {
   sleep,
   sumOf,
 } from '../../base/index.ts'
+import { isBalancer } from '../../cluster/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { Reading } from '../traffic/traffic-meter.ts'
@@ -284,9 +285,7 @@ export class Reporter implements ReportBackend {
       waitingPools: [...balancing.balancer.countWaiting()]
         .filter(([, { now }]) => now > 0)
         .map(([pool]) => pool),
-      hasUnheardBalancer: facts.members.some(
-        one => one.status === 'failed' && one.tags['role'] === 'balancer',
-      ),
+      hasUnheardBalancer: facts.members.some(one => one.status === 'failed' && isBalancer(one.tags)),
     })
     const down = findings.filter(({ about }) => about.server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))

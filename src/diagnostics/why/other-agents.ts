@@ -1,4 +1,5 @@
 import type { Clock, Log } from '../../base/index.ts'
+import { poolsIn } from '../../cluster/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import { type AgentFacts, isWell } from '../findings/facts.ts'
 import { unreadyPool } from '../findings/rules.ts'
@@ -106,5 +107,5 @@ export class OtherAgents {
 
 /** A member without a tag such as `pool.web` serves no pool, or does not run Muster. */
 export function canBeAsked({ status, tags }: SerfMember): boolean {
-  return status === 'alive' && Object.keys(tags).some(key => key.startsWith('pool.'))
+  return status === 'alive' && poolsIn(tags).length > 0
 }

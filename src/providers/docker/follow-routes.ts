@@ -3,7 +3,7 @@ import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../b
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import { type RouteClaims, routesTag } from './route-claims.ts'
-import { otherBalancers, ROUTES_TAG } from '../../cluster/index.ts'
+import { otherBalancers, routesVersionIn } from '../../cluster/index.ts'
 import type { Warning } from '../../messages/index.ts'
 
 /** HAProxy or another agent may be restarting. */
@@ -80,7 +80,7 @@ async function updateFrom(
   routes: RouteClaims,
   askNode: FollowDeps['askNode'],
 ): Promise<void> {
-  const tag = tags[ROUTES_TAG]
+  const tag = routesVersionIn(tags)
   if (status === 'left') return routes.set(name)
   if (status !== 'alive' || tag === '?' || tag === routesTag(routes.of(name))) return
   if (tag === undefined || askNode === undefined) return routes.set(name)

@@ -9,7 +9,7 @@ import {
 import type { PingResult } from '../../memberlist/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { CONTAINER_TAG } from '../../cluster/index.ts'
+import { isContainerAgent } from '../../cluster/index.ts'
 import type { GuestRefusal } from '../../messages/index.ts'
 
 /** The pause between two pings. It grows with the silence: after 100 s it is the maximum. */
@@ -103,7 +103,7 @@ export class MemberPings {
     const before = this.#members.get(name)
     const hasFailed = status === 'failed'
     const isSamePlace = before?.address.ip === ip && before.address.port === port
-    const isContainer = CONTAINER_TAG in tags
+    const isContainer = isContainerAgent(tags)
     if (isSamePlace && before.hasFailed === hasFailed && before.isContainer === isContainer) return
     before?.abort.abort()
     const hasJustAnswered = isSamePlace && before.last === 'answered'

@@ -1,8 +1,14 @@
-import type { NamedServer, WantedServer } from '../../pool/index.ts'
+import type { WantedServer } from '../../pool/index.ts'
 import type { Log } from '../../base/index.ts'
 import type { BalancerSettings } from '../../haproxy/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { type Endpoint, isHostLocal, readEndpoints } from '../../cluster/index.ts'
+import {
+  type Endpoint,
+  isHostLocal,
+  readEndpoints,
+  serverName,
+  usesPortOfPool,
+} from '../../cluster/index.ts'
 
 const WITHDRAWN_PER_MEMBER_MAX = 64
 /** Maximum number of invalid tags that are logged. */
@@ -85,8 +91,7 @@ export class ServerView {
   }
 
   #toServer(member: SerfMember, endpoint: Endpoint, all: readonly Endpoint[]): WantedServer {
-    const usesPortOfPool = endpoint.state === 'plain' && member.tags['port'] === undefined
-    const port = usesPortOfPool
+    const port = usesPortOfPool(member.tags)
       ? (this.#settings.pools[endpoint.pool]?.port ?? endpoint.port)
       : endpoint.port
     return {
@@ -118,19 +123,4 @@ export function livenessOf({ status }: SerfMember): 'alive' | 'left' | 'failed' 
 
 function keyOf(server: WantedServer): string {
   return `${server.pool} ${server.ip} ${server.port}`
-}
-
-/** Returns the servers that members announce. */
-export function namedServers(members: readonly SerfMember[]): NamedServer[] {
-  return members.flatMap(member => {
-    // 'web' is the usual `plain_pool`. Only balancers have this setting.
-    const { endpoints } = readEndpoints(member.tags, 'web')
-    const nameOf = (endpoint: Endpoint) => serverName(member, endpoint, endpoints)
-    return endpoints.map(endpoint => ({ ...endpoint, name: nameOf(endpoint), ip: member.ip }))
-  })
-}
-
-/** Returns the member's name, with the port if the member has several servers in the pool. */
-function serverName(member: SerfMember, { pool, port }: Endpoint, all: readonly Endpoint[]): string {
-  return all.filter(other => other.pool === pool).length === 1 ? member.name : `${member.name}:${port}`
 }

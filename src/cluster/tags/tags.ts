@@ -1,0 +1,65 @@
+/**
+ * Says what a member's tags mean. `endpoints.ts` reads the values of the pools' tags. This file imports
+ * nothing, so the configuration and short commands can use it without the rest of `cluster`.
+ */
+
+export type Tags = Readonly<Record<string, string>>
+
+/** The value of the tag `role` by which members find the balancers. */
+export const BALANCER_ROLE = 'balancer'
+/** Its value changes with the host names that labels of this member's containers ask for. */
+export const ROUTES_TAG = 'muster.routes'
+/** The agent is the main process of a container, so its services end with it. */
+export const CONTAINER_TAG = 'muster.container'
+
+const POOL_PREFIX = 'pool.'
+
+export function isBalancer(tags: Tags): boolean {
+  return tags['role'] === BALANCER_ROLE
+}
+
+/** Adds the role of a balancer, unless the tags have another role. */
+export function withBalancerRole(tags: Tags): Tags {
+  return { ...tags, role: tags['role'] ?? BALANCER_ROLE }
+}
+
+/** Returns the key of a pool's tag, such as `pool.web`. */
+export function poolTag(pool: string): string {
+  return POOL_PREFIX + pool
+}
+
+/** Returns the pools that have a tag, also if no server is ready. The names are not checked. */
+export function poolsIn(tags: Tags): string[] {
+  const keys = Object.keys(tags).filter(key => key.startsWith(POOL_PREFIX))
+  return keys.map(key => key.slice(POOL_PREFIX.length))
+}
+
+/** Returns the pools whose tag is empty, because no service for them is ready. */
+export function unreadyPoolsIn(tags: Tags): string[] {
+  return poolsIn(tags).filter(pool => tags[poolTag(pool)] === '')
+}
+
+/** True for a member that announces one server as Serf users do it. Any tag of a pool ends that. */
+export function isPlainBackend(tags: Tags): boolean {
+  return tags['role'] === 'backend' && poolsIn(tags).length === 0
+}
+
+/** True if the member's server listens on the `port` of its pool, because no tag names another. */
+export function usesPortOfPool(tags: Tags): boolean {
+  return isPlainBackend(tags) && tags['port'] === undefined
+}
+
+/** True also while the member's services are not ready. */
+export function mayHaveServers(tags: Tags): boolean {
+  return isPlainBackend(tags) || poolsIn(tags).length > 0
+}
+
+/** True if the member's servers end with its agent, because it is the main process of their container. */
+export function isContainerAgent(tags: Tags): boolean {
+  return CONTAINER_TAG in tags
+}
+
+/** Returns a text that changes with the routes of the member's containers. Undefined: they have none. */
+export function routesVersionIn(tags: Tags): string | undefined {
+  return tags[ROUTES_TAG]
+}
