@@ -1,7 +1,11 @@
 /**
- * logs: keeps the output of services in files of limited size, and reads it.
+ * logs: keeps the output of services in files of limited size, reads it, and copies logs to other places.
+ *
+ * `LogTail` follows the file that a service writes, and `readLogs` reads it page by page. `copyLog` is the
+ * only loop that follows a log into a `LogSink`. It loses no line while the log still has it, and a service
+ * never waits for a sink. A new sink is one file in `drivers/sinks/`.
  */
-export { appendToFile, savePosition, sendToSyslog } from './drivers/access-log-copy.ts'
+export { copyLog } from './copy-log.ts'
 export { LogTail } from './drivers/log-tail.ts'
 export {
   ACCESS_LOG,
@@ -12,3 +16,8 @@ export {
   readLogs,
   serviceOf,
 } from './drivers/logs.ts'
+export { readPosition, savePosition } from './drivers/position-file.ts'
+export { fileSink } from './drivers/sinks/file.ts'
+export { syslogSink } from './drivers/sinks/syslog.ts'
+export { MemoryLog } from './memory-log.ts'
+export type { LogSink, LogSource } from './sink.ts'

@@ -97,7 +97,7 @@ function installation(root: string): void {
     mdns: { disable_ipv6: true },
   }
   writeFileSync(join(root, 'newer.json'), JSON.stringify(newer))
-  const logger = `#!/bin/sh\nexec ${part('logger')} --no-act --socket-errors=off --stderr "$@" 2> ${root}/syslog\n`
+  const logger = `#!/bin/sh\nexec ${part('logger')} "$@" --no-act --socket-errors=off --stderr 2>> ${root}/syslog\n`
   writeFileSync(join(root, 'path/logger'), logger)
   chmodSync(join(root, 'path/logger'), 0o755)
 }

@@ -422,7 +422,7 @@ export async function startBalancing(
   const copyDeps = {
     ...{ clock, log, supervisor, balancer, isLogNew },
     target: () => balancing.settings().access_log,
-    syslogFacility: config.log.syslog_facility.toLowerCase(),
+    syslogFacility: config.log.syslog_facility,
     positionPath: join(config.state_dir, 'access-log.copied'),
   }
   scope.run(stop => copyAccessLog(copyDeps, stop))

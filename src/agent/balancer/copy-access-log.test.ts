@@ -28,7 +28,7 @@ test('the copy of the access log has each line once, although logrotate moves th
     await using agent = new Scope()
     const positionPath = join(directory, 'position')
     const copied = { positionPath, isLogNew: !existsSync(positionPath) }
-    const target = { target: () => file, syslogFacility: 'local0', ...copied }
+    const target = { target: () => file, syslogFacility: 'LOCAL0', ...copied }
     agent.run(signal => copyAccessLog({ ...deps, ...target, supervisor, balancer: undefined }, signal))
     await until(() => textOf(file).split('\n').length > count)
   }

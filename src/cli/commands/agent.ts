@@ -35,7 +35,8 @@ export async function runAgent(
   const log = createLog(config.log, output.log, (level, record) => syslog?.write(level, record))
   if (syslog !== undefined)
     syslog.onFailure = reason => {
-      const advice = 'The command `logger` (package util-linux) must be installed'
+      const advice =
+        'The command `logger` (package util-linux) must be installed, and a syslog daemon must run'
       log.warn({ reason }, `cannot log to syslog; trying again later. ${advice}`)
     }
   if (fileError !== undefined)
@@ -55,7 +56,7 @@ export async function runAgent(
   }
   try {
     let agent = await startAgent(config, deps)
-    handleUncaughtErrors(() => agent, log)
+    handleUncaughtErrors(() => agent, log, syslog)
     if (output.onRunning === undefined) log.info(startupFields(config, agent.node), 'the agent is up')
     else output.onRunning(config)
     signals.attach(agent, () => void reload(agent, readConfig, log))
@@ -139,7 +140,7 @@ async function reload(agent: Agent, readConfig: () => AgentConfig, log: ProcessL
  * continues. After an exception, it ends, but services and HAProxy keep running. The service
  * manager then starts a new agent.
  */
-function handleUncaughtErrors(agent: () => Agent, log: ProcessLog): void {
+function handleUncaughtErrors(agent: () => Agent, log: ProcessLog, syslog: Syslog | undefined): void {
   const stackOf = (thrown: unknown) => (thrown instanceof Error ? thrown.stack : String(thrown))
   process.on('unhandledRejection', reason => {
     const message = 'a bug: an error was not handled. The agent continues. Please report this'
@@ -150,6 +151,8 @@ function handleUncaughtErrors(agent: () => Agent, log: ProcessLog): void {
     log.error({ stack: stackOf(thrown) }, `a bug: an exception was not caught. ${consequence}`)
     void agent()
       .handover()
+      .catch(() => undefined)
+      .then(() => syslog?.close())
       .finally(() => process.exit(1))
   })
 }

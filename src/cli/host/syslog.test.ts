@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
@@ -33,38 +33,39 @@ test('logger gets all lines with facility and Serf’s severity, and without dat
     syslog.write(level, JSON.stringify({ level, time: 0, room: 'serf', msg: 'said\nso', n: 1 }))
   await syslog.close()
   expect(readFileSync(join(directory, 'logger.args'), 'utf8')).toBe(
-    `--prio-prefix --tag serf --id=${process.pid}\n`,
+    `--prio-prefix --tag serf --id=${process.pid} --size 8192 --socket-errors=on\n`,
   )
   const lines = [135, 134, 133, 132, 131].map(priority => `<${priority}>serf: said\\x0aso n=1\n`)
   expect(readFileSync(join(directory, 'logger.lines'), 'utf8')).toBe(lines.join(''))
   expect(reasons).toEqual([]) // the end of `logger` after `close` is no failure
 })
 
-test('a logger that ends at once is reported once, and restarted after ten seconds', async () => {
-  const directory = withLogger('echo run >> "$0.runs"; exit 3')
-  let nowMs = 0
-  const syslog = new Syslog(16, { clock: { ...patient, nowMs: () => nowMs } })
+test('a logger that ends at once is reported once, and the next one gets its lines', async () => {
+  const directory = withLogger('[ -e "$0.ran" ] || { touch "$0.ran"; exit 3; }; cat > "$0.lines"')
+  // Only the pause between two looks at the log ends.
+  const after: Clock['after'] = (ms, run) => systemClock.after(ms < 1_000 ? ms : 60_000, run)
+  const syslog = new Syslog(16, { clock: { ...systemClock, after } })
   const reasons: string[] = []
-  const first = new Promise<void>(resolve => {
-    syslog.onFailure = reason => {
-      reasons.push(reason)
-      resolve()
-    }
-  })
-  const record = JSON.stringify({ msg: 'x' })
-  syslog.write(30, record)
-  await first
-  for (let i = 0; i < 9; i++) {
-    nowMs += 1_000
-    syslog.write(30, record)
-  }
-  expect(readFileSync(join(directory, 'logger.runs'), 'utf8')).toBe('run\n')
-  nowMs += 1_000
-  syslog.write(30, record)
+  syslog.onFailure = reason => reasons.push(reason)
+  syslog.write(30, JSON.stringify({ msg: 'x' }))
+  await vi.waitUntil(() => reasons.length > 0, 60_000)
   await syslog.close()
-  expect(existsSync(join(directory, 'logger.runs'))).toBe(true)
-  expect(readFileSync(join(directory, 'logger.runs'), 'utf8')).toBe('run\nrun\n')
+  expect(readFileSync(join(directory, 'logger.lines'), 'utf8')).toBe('<133>agent: x\n')
   expect(reasons).toEqual(['logger ended with 3'])
+})
+
+test('a long line of a service cannot choose its own priority, and keeps its characters', async () => {
+  const real = 'PATH=${PATH#*:} exec logger "$@" --no-act --socket-errors=off --stderr 2> "$0.sent"'
+  const directory = withLogger(real)
+  const syslog = new Syslog(16, { clock: patient })
+  const msg = `${'<0>'.repeat(6_000)}${'é'.repeat(3_000)}`
+  for (const service of ['a', 'ab', 'abc']) syslog.write(30, JSON.stringify({ service, msg }))
+  await syslog.close()
+  const sent = readFileSync(join(directory, 'logger.sent'), 'utf8').trim().split('\n')
+  expect(sent.filter(message => !message.startsWith('<133>'))).toEqual([])
+  expect(sent.map(message => message.replace(/^.*?\]: /, '')).join('')).toBe(
+    `service a: ${msg}service ab: ${msg}service abc: ${msg}`,
+  )
 })
 
 /** Runs statements in a new process, where `syslog` prints its failures. @returns the output */
@@ -88,14 +89,11 @@ async function alone(shell: string, statements: string): Promise<string> {
 }
 
 test('a logger that reads nothing is reported once, and at most a mebibyte waits for it', async () => {
-  const directory = withLogger('echo $$ > "$0.pid"; exec sleep 600')
+  withLogger('exec sleep 600')
   const printed = await alone(
     NODE,
     `for (let i = 0; i < 30_000; i++) syslog.write(30, JSON.stringify({ msg: 'x'.repeat(100) })); await syslog.close()`,
   )
-  const path = join(directory, 'logger.pid')
-  const pid = await vi.waitUntil(() => existsSync(path) && Number(readFileSync(path, 'utf8')), 60_000)
-  process.kill(pid)
   expect(printed).toBe('logger is too slow: more than 1 MiB is waiting\n')
 })
 
@@ -103,7 +101,7 @@ test('without a free file descriptor for logger, lines are lost and nothing is t
   const fill = `try { for (;;) openSync('/dev/null') } catch {}`
   const printed = await alone(
     `ulimit -n 64; ${NODE}`,
-    `${fill}; syslog.write(30, '{"msg":"x"}'); await null`,
+    `${fill}; syslog.write(30, '{"msg":"x"}'); await syslog.close()`,
   )
   expect(printed).toMatch(/^spawn .*EMFILE\n$/)
 })

@@ -4,7 +4,8 @@ import { skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
 import { timesPath } from './log-tail.ts'
 
-export interface LogLine {
+/** A line of a log file. */
+export interface StoredLine {
   readonly atMs: number
   readonly text: string
   /** Positions in the log. They stay the same until the line is deleted, also for other agents. */
@@ -44,14 +45,14 @@ export class LogReader implements Disposable {
   }
 
   /** Reads the lines after a position. If the log has begun again meanwhile, reads all. */
-  *after(position: number): Generator<LogLine> {
+  *after(position: number): Generator<StoredLine> {
     const from = position > this.end ? 0 : position
     const first = this.#times.find(({ offset }) => offset <= from)
     yield* this.#fromRecord(first, from)
   }
 
   /** Returns the last lines, at most `count`. */
-  last(count: number): LogLine[] {
+  last(count: number): StoredLine[] {
     const total = this.#times.count
     for (let records = 1; ; records *= 2) {
       const lines = [...this.#fromRecord(total - records, 0)]
@@ -64,7 +65,7 @@ export class LogReader implements Disposable {
     this.#times[Symbol.dispose]()
   }
 
-  *#fromRecord(first: number, from: number): Generator<LogLine> {
+  *#fromRecord(first: number, from: number): Generator<StoredLine> {
     for (let index = Math.max(1, first); index < this.#times.count; index++) {
       const { offset: recordEnd, atMs } = this.#times.get(index)
       let begin = Math.max(from, this.#times.get(index - 1).offset)

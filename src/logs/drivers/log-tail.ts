@@ -2,12 +2,10 @@ import { spawn } from 'node:child_process'
 import {
   closeSync,
   constants,
-  existsSync,
   type FSWatcher,
   fstatSync,
   ftruncateSync,
   openSync,
-  readFileSync,
   readSync,
   rmSync,
   statfsSync,
@@ -91,7 +89,7 @@ export class LogTail {
     this.#onLine = onLine
     this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
     this.#times = new LogTimes(timesPath(path), 'r+')
-    this.#readOffset = this.#times.count > 0 ? this.#times.end : readOldOffset(path)
+    this.#readOffset = Math.max(0, this.#times.end)
     if (onLine !== undefined) this.#watch()
     this.#poll()
   }
@@ -328,20 +326,12 @@ function wholeBlocks(bytes: number): number {
   return Math.floor(bytes / BLOCK_BYTES) * BLOCK_BYTES
 }
 
-/** Deletes a log and the files next to it. */
+/** Deletes a log and the file next to it. */
 export function deleteLog(path: string): void {
-  for (const each of [path, offsetPath(path), timesPath(path)]) rmSync(each, { force: true })
+  for (const each of [path, timesPath(path)]) rmSync(each, { force: true })
 }
 
-/** Earlier versions saved only the offset after the last reported line. */
-function readOldOffset(path: string): number {
-  return existsSync(offsetPath(path)) ? Number(readFileSync(offsetPath(path), 'latin1')) || 0 : 0
-}
-
-function offsetPath(path: string): string {
-  return `${path}.offset`
-}
-
+/** Returns the path of the file with the times of a log's lines. */
 export function timesPath(path: string): string {
   return `${path}.times`
 }

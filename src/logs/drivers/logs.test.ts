@@ -6,7 +6,6 @@ import {
   statSync,
   truncateSync,
   utimesSync,
-  writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -169,15 +168,6 @@ test('new lines are shown after somebody has emptied the file of a log', () => {
   tail.finish()
   expect(textsOf(read({ after: next }))).toEqual(['3'])
   expect(textsOf(read())).toEqual(['3'])
-})
-
-test('the first agent of this version reports no line again that an earlier version has reported', () => {
-  writeFileSync(pathOf('web'), 'one\ntwo\n')
-  writeFileSync(`${pathOf('web')}.offset`, '0000000000000004')
-  const lines: string[] = []
-  const onLine = (line: string) => lines.push(line)
-  tails.push(new LogTail(pathOf('web'), 2 ** 20, systemClock, silentLog, onLine))
-  expect(lines).toEqual(['two'])
 })
 
 test('the logs of former services are deleted a week after their last line', () => {

@@ -1,12 +1,13 @@
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasCode } from '../../base/index.ts'
-import { type LogLine, LogReader } from './log-reader.ts'
+import { type StoredLine, LogReader } from './log-reader.ts'
 import { deleteLog } from './log-tail.ts'
 
 /** The log with HAProxy's standard output. No service can have this name. */
 export const ACCESS_LOG = 'access'
 
+/** Chooses logs, and the line at which a page begins. */
 export interface LogQuery {
   readonly isWanted: (service: string) => boolean
   /** Chooses lines by their text. Default: all. */
@@ -22,6 +23,7 @@ export interface LogQuery {
 /** For each log, the position after the last line that was read. */
 export type LogPositions = ReadonlyMap<string, number>
 
+/** About 256 KiB of lines at most. */
 export interface LogPage {
   /** In the order of their times. */
   readonly lines: readonly ServiceLine[]
@@ -30,7 +32,7 @@ export interface LogPage {
   readonly more: boolean
 }
 
-interface ServiceLine extends LogLine {
+interface ServiceLine extends StoredLine {
   readonly service: string
   /** For example `web.2`, the log of a second instance. */
   readonly log: string
@@ -44,6 +46,7 @@ export function serviceOf(key: string): string {
   return key.replace(/\..*$/, '')
 }
 
+/** Returns the names of the logs in a directory, such as `web` and `web.2`. */
 export function logNames(directory: string): string[] {
   const files = readdirSync(directory).filter(name => name.endsWith(SUFFIX))
   return files.map(name => name.slice(0, -SUFFIX.length)).sort()
@@ -69,6 +72,7 @@ const KEEP_MS = 7 * 24 * 3_600_000
 /** A deployment can give each version of a service a name of its own. */
 const GONE_LOGS_MAX = 20
 
+/** Deletes the logs of services that are gone: after a week, or if there are too many. */
 export function deleteOldLogs(
   directory: string,
   isInUse: (service: string) => boolean,

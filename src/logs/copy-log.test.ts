@@ -1,0 +1,79 @@
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../lab/simulator/index.ts'
+import { copyLog, type LogCopy } from './copy-log.ts'
+import { MemoryLog } from './memory-log.ts'
+import type { LogSink } from './sink.ts'
+
+/** Starts a copy into a sink that runs `before` in each write. */
+function startCopy(before: (signal: AbortSignal) => unknown, more: Partial<LogCopy> = {}) {
+  const [clock, source, stop] = [new VirtualClock(), new MemoryLog(), new AbortController()]
+  const written: string[] = []
+  const failures: string[] = []
+  const write: LogSink['write'] = async (lines, signal) => {
+    await before(signal)
+    written.push(...lines.map(({ text }) => text))
+  }
+  const onFailure = (reason: string) => void failures.push(reason)
+  const copy = { source, sink: () => ({ name: 'test', write }), after: '', onFailure, ...more }
+  const ended = copyLog(copy, clock, stop.signal)
+  const pass = async (ms: number) => {
+    for (let passed = 0; passed < ms; passed += 250) {
+      await new Promise(setImmediate)
+      clock.advance(250)
+    }
+    await new Promise(setImmediate)
+  }
+  return { add: (text: string) => source.add({ atMs: 0, text }), pass, stop, ended, written, failures }
+}
+
+const hang = (signal: AbortSignal) =>
+  new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
+
+test('a sink that was down gets each line once, and each outage is reported once', async () => {
+  let isDown = false
+  const { add, pass, written, failures } = startCopy(() => isDown && Promise.reject(new Error('down')))
+  for (const outage of ['a', 'b']) {
+    isDown = true
+    add(`${outage}1`)
+    await pass(12_000)
+    add(`${outage}2`)
+    isDown = false
+    await pass(6_000)
+  }
+  expect(written).toEqual(['a1', 'a2', 'b1', 'b2'])
+  expect(failures).toEqual(['down', 'down'])
+})
+
+test('no line is repeated because the position cannot be saved', async () => {
+  const savePosition = () => Promise.reject(new Error('the disk is full'))
+  const { add, pass, written, failures } = startCopy(() => undefined, { savePosition })
+  add('a')
+  await pass(20_000)
+  expect({ written, failures }).toEqual({ written: ['a'], failures: ['the disk is full'] })
+})
+
+test('the last lines are copied after the stop', async () => {
+  const { add, stop, ended, written } = startCopy(() => undefined)
+  add('last')
+  stop.abort()
+  await ended
+  expect(written).toEqual(['last'])
+})
+
+test('a sink that hangs is reported, and delays the stop by only a second', async () => {
+  const { add, pass, stop, ended, failures } = startCopy(hang)
+  add('a')
+  await pass(16_000)
+  expect(failures).toEqual(['the lines were not taken in time'])
+  stop.abort()
+  await pass(1_000)
+  await ended
+})
+
+test('a log in memory drops lines when a mebibyte is waiting, until the sink has taken them', async () => {
+  const { add, pass } = startCopy(() => undefined)
+  const line = 'x'.repeat(600_000)
+  expect([add(line), add(line), add(line)]).toEqual([true, true, false])
+  await pass(1_000)
+  expect(add(line)).toBe(true)
+})

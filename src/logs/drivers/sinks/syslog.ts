@@ -1,0 +1,64 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import type { LogLine, LogSink } from '../../sink.ts'
+
+interface SyslogOptions {
+  /** The number of the facility, 0 to 23. */
+  readonly facility: number
+  /** The name of the program in each message. */
+  readonly tag: string
+  /** Shown after the tag. */
+  readonly pid?: number
+}
+
+const INFORMATION = 6
+/**
+ * Longer lines are split here. `logger` would split them too, but would read a priority at the
+ * beginning of each piece. So an application could send `<0>`, which goes to all terminals.
+ */
+const TEXT_BYTES_MAX = 4_096
+
+/** Sends lines to the host's syslog. Uses the command `logger` (util-linux), because Node has no unix datagram sockets. */
+export function syslogSink({ facility, tag, pid }: SyslogOptions): LogSink {
+  const sender = pid === undefined ? ['--tag', tag] : ['--tag', tag, `--id=${pid}`]
+  const argv = ['--prio-prefix', ...sender, '--size', String(2 * TEXT_BYTES_MAX), '--socket-errors=on']
+  const messagesOf = ({ text, severity = INFORMATION }: LogLine) =>
+    piecesOf(text).map(piece => `<${8 * facility + severity}>${piece}\n`)
+  return {
+    name: 'syslog',
+    write: (lines, signal) => runLogger(argv, lines.flatMap(messagesOf).join(''), signal),
+  }
+}
+
+function piecesOf(text: string): string[] {
+  const pieces: string[] = []
+  let rest = Buffer.from(text.replaceAll('\n', ' '))
+  while (rest.length > TEXT_BYTES_MAX) {
+    let end = TEXT_BYTES_MAX
+    while ((rest.readUint8(end) & 0xc0) === 0x80) end-- // in the middle of a character
+    pieces.push(rest.toString('utf8', 0, end))
+    rest = rest.subarray(end)
+  }
+  return [...pieces, rest.toString()]
+}
+
+async function runLogger(argv: readonly string[], input: string, signal: AbortSignal): Promise<void> {
+  // With `detached`, Ctrl-C does not end `logger`.
+  const logger: ChildProcess = spawn('logger', argv, {
+    stdio: ['pipe', 'ignore', 'pipe'],
+    detached: true,
+    signal,
+    killSignal: 'SIGKILL',
+  })
+  let problem = ''
+  // Without a free file descriptor, there are no pipes.
+  logger.stderr?.on('data', (text: Buffer) => {
+    problem = text.toString().slice(0, 200).trim()
+  })
+  logger.stdin?.on('error', () => undefined).end(input) // its exit status tells about errors
+  const [status, killedBy] = await once(logger, 'close').catch((failure: unknown) => {
+    throw signal.aborted ? signal.reason : failure
+  })
+  if (status !== 0 || problem !== '')
+    throw new Error(problem || `logger ended with ${status ?? killedBy}`)
+}

@@ -1,0 +1,29 @@
+import type { LogLine, LogSource } from './sink.ts'
+
+const CHARACTERS_MAX = 2 ** 20
+
+/** A log without a file, for one reader. It keeps lines until the reader has gone past them. */
+export class MemoryLog implements LogSource {
+  readonly #lines: LogLine[] = []
+  /** The position of the first line: the number of lines before it. */
+  #begin = 0
+  #characters = 0
+
+  /** @returns false if the line is dropped, because more than 1 MiB is waiting */
+  add(line: LogLine): boolean {
+    if (this.#characters > CHARACTERS_MAX) return false
+    this.#lines.push(line)
+    this.#characters += line.text.length + 1
+    return true
+  }
+
+  read(after: string | undefined): ReturnType<LogSource['read']> {
+    const end = this.#begin + this.#lines.length
+    const passed = this.#lines.splice(0, (after === undefined ? end : Number(after)) - this.#begin)
+    this.#begin += passed.length
+    for (const { text } of passed) this.#characters -= text.length + 1
+    // With `more`, the reader comes back at once, and so makes room. A slow trickle is not worth that.
+    const more = this.#characters > CHARACTERS_MAX / 16
+    return { lines: [...this.#lines], next: String(end), more }
+  }
+}

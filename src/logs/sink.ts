@@ -1,0 +1,34 @@
+/** A line on its way from a log to a sink. */
+export interface LogLine {
+  /** Unix time. */
+  readonly atMs: number
+  readonly text: string
+  /** As in syslog (RFC 5424): 3 is an error, 7 is for debugging. Absent: 6, information. */
+  readonly severity?: number
+}
+
+/**
+ * A place that gets copies of log lines. A sink only sends: `copyLog` remembers the position, sets
+ * the time limit and tries again. So a new sink is one file in `drivers/sinks/`.
+ */
+export interface LogSink {
+  /** The target, as the settings name it: `syslog`, or a path. */
+  readonly name: string
+  /**
+   * Resolves when the target has all lines.
+   * @param signal aborted when the time is up. Its reason says so
+   * @throws if the target may lack a line. All lines then come again, so some can arrive twice
+   */
+  write(lines: readonly LogLine[], signal: AbortSignal): Promise<void>
+}
+
+/** A log that is read page by page. */
+export interface LogSource {
+  /** @param after `next` of an earlier page. Empty: the oldest line. Undefined: the end of the log */
+  read(after: string | undefined): {
+    readonly lines: readonly LogLine[]
+    readonly next: string
+    /** True if there are more lines now. */
+    readonly more: boolean
+  }
+}
