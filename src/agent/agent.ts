@@ -1,10 +1,9 @@
 import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceReason, Supervisor } from '../supervisor/index.ts'
-import type { Balancing } from './balancer/balancing.ts'
 import type { Configuring } from './apply/configuring.ts'
 import { otherBalancers } from '../cluster/index.ts'
-import type { JournalWriter } from './journal/journal-writer.ts'
+import type { Components } from './component.ts'
 import type { HostServices } from './services/services.ts'
 
 interface AgentParts {
@@ -17,10 +16,7 @@ interface AgentParts {
   readonly serf: Engine
   readonly supervisor: Supervisor
   readonly services: HostServices
-  readonly balancing: Balancing | undefined
-  readonly journalWriter: JournalWriter
-  /** Ends the dashboard's streams. HAProxy would wait for those that pass through it. */
-  readonly endReports: (why: 'handover' | 'stop') => void
+  readonly components: Components
 }
 
 /** The agent. `stop` also stops its services and HAProxy; `handover` keeps them running. */
@@ -85,7 +81,7 @@ export class Agent {
    */
   async leave(): Promise<void> {
     this.#isLeaving = true
-    this.#parts.balancing?.drains.stopTurns()
+    await this.#parts.components.prepareToLeave()
     await this.#parts.services.stopAll({ drain: true, forceStop: this.#forceStop.signal })
     await this.#leaveCluster()
   }
@@ -114,12 +110,10 @@ export class Agent {
    * @param options.restartServices the next agent also restarts the services, one by one
    */
   handover({ restartServices = false } = {}): Promise<void> {
-    const { journalWriter, balancing, supervisor, services } = this.#parts
+    const { components, supervisor, services } = this.#parts
     this.#ending ??= this.#end(async () => {
-      this.#parts.endReports('handover')
-      journalWriter.recordAtEnd('handed over')
       try {
-        await balancing?.balancer.stop({ keepHaproxy: true })
+        await components.stop('handover')
       } finally {
         if (restartServices) services.restartAll()
         await supervisor.detach()
@@ -156,15 +150,14 @@ export class Agent {
   }
 
   async #stopAll({ leave }: { readonly leave: boolean }, drainMsMax?: number): Promise<void> {
-    const { services, supervisor, balancing, log } = this.#parts
+    const { services, supervisor, components, log } = this.#parts
     const { signal } = this.#forceStop
-    balancing?.drains.stopTurns()
+    await components.prepareToLeave()
     await services.stopAll({ drain: leave, forceStop: signal, drainMsMax })
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the ring; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
-    this.#parts.endReports('stop')
-    await Promise.race([balancing?.balancer.stop({ keepHaproxy: false }), aborted(signal)])
+    await Promise.race([components.stop('stop'), aborted(signal)])
     // If the signal was aborted, HAProxy may still run.
     const kill = () => supervisor.stop({ timeoutMs: 0 })
     signal.addEventListener('abort', () => void kill(), { once: true })

@@ -2,7 +2,6 @@
  * diagnostics: finds what is wrong, and whether users have noticed. It only reads; it changes nothing.
  */
 export { askForVerdict } from './report/other-balancers.ts'
-export { Reporter } from './report/reporter.ts'
 export { EarlyEndReader } from './traffic/early-ends.ts'
 export { TrafficCounts } from './traffic/traffic-counts.ts'
 export { TrafficMeter } from './traffic/traffic-meter.ts'

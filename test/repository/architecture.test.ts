@@ -139,7 +139,17 @@ const order: Record<string, readonly string[]> = {
   providers: ['drivers', '.', 'gossip', 'docker'],
   drain: ['drivers', '.'],
   diagnostics: ['findings', 'traffic', 'why', 'report'],
-  agent: ['drivers', 'certificates', 'journal', 'services', 'balancer', 'apply', 'rpc', '.'],
+  agent: [
+    'drivers',
+    'certificates',
+    'journal',
+    'services',
+    'balancer',
+    'apply',
+    'rpc',
+    '.',
+    'components',
+  ],
   cli: ['output', 'options', 'serf', 'host', 'client', 'init', 'commands', '.'],
 }
 /** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
@@ -268,7 +278,7 @@ test('the folders of the test tools import in one direction', () => {
 
 /** The folder of a file in a module: `drivers` for `serf/drivers/serf.ts`, and `.` for files beside `index.ts`. */
 const folderOf = (path: string) => (path.split('/').length > 2 ? (path.split('/')[1] as string) : '.')
-const isExempt = (path: string) => /\.test\.ts$|^\w+\/index\.tsx?$/.test(path)
+const isExempt = (path: string) => /\.test\.ts$|^\w+\/index\.tsx?$|^agent\/start\.ts$/.test(path)
 
 test('every folder of a module has its place in the order', () => {
   const used = files.filter(name => name.includes('/') && !isExempt(name))

@@ -1,0 +1,59 @@
+import type { ApiBackend } from '../api/index.ts'
+import { Scope } from '../base/index.ts'
+import type { Warning } from '../messages/index.ts'
+
+/** `stop`: the host stops serving. `handover`: all processes keep running, and the next agent adopts them. */
+export type Ending = 'stop' | 'handover'
+
+/** The things that one part adds to the agent. Its timers and sockets belong to the agent's scope. */
+export interface Component {
+  /** Answers some requests of the HTTP API. */
+  readonly api?: Partial<ApiBackend>
+  /** Returns the problems for `status`, `doctor` and the dashboard. */
+  warnings?(): readonly Warning[]
+  /** Runs before the services are drained and this node leaves the ring. Can be called twice. */
+  prepareToLeave?(): void | Promise<void>
+  /**
+   * Stops the part's processes, or lets go of them. For `stop`, the services have ended and this node
+   * has left the ring by then.
+   */
+  stop?(how: Ending): void | Promise<void>
+}
+
+/** All components of one agent. They end in the reverse order of their start. */
+export class Components {
+  readonly #all: Component[] = []
+  #backend: ApiBackend | undefined
+
+  add(component: Component): void {
+    this.#all.push(component)
+  }
+
+  /** Lets the API answer. Call it when the last component with `api` has been added. */
+  openApi(): void {
+    this.#backend = Object.assign({}, ...this.#all.map(({ api }) => api))
+  }
+
+  /** Returns the answers of all components. Undefined while the agent starts. */
+  backend(): ApiBackend | undefined {
+    return this.#backend
+  }
+
+  warnings(): Warning[] {
+    return this.#all.flatMap(component => component.warnings?.() ?? [])
+  }
+
+  prepareToLeave(): Promise<void> {
+    return this.#newestFirst(component => component.prepareToLeave?.())
+  }
+
+  stop(how: Ending): Promise<void> {
+    return this.#newestFirst(component => component.stop?.(how))
+  }
+
+  /** Calls all components, also if some of them fail. Then throws the first error. */
+  async #newestFirst(call: (component: Component) => void | Promise<void>): Promise<void> {
+    await using scope = new Scope()
+    for (const component of this.#all) scope.defer(() => call(component))
+  }
+}

@@ -1,0 +1,81 @@
+import { join } from 'node:path'
+import type { Certificates } from '../../acme/index.ts'
+import { componentLog } from '../../base/index.ts'
+import type { Peers } from '../../cluster/index.ts'
+import type { CertificateMessage } from '../../messages/index.ts'
+import type { ContainerWatcher, RouteClaims } from '../../providers/index.ts'
+import type { Configuring } from '../apply/configuring.ts'
+import { Generations } from '../apply/generations.ts'
+import { type Balancing, checkBalancing, startBalancing } from '../balancer/balancing.ts'
+import { certificateMessages, certificateWarnings } from '../certificates/report.ts'
+import { keepCertificates, startCertificates } from '../certificates/start-certificates.ts'
+import type { Dashboard } from '../dashboard.ts'
+import type { HostContext, NodeContext } from './context.ts'
+
+/** The parts of a balancer. On other nodes, `balancing` and `certificates` are undefined. */
+export interface BalancerParts {
+  readonly generations: Generations
+  readonly balancing: Balancing | undefined
+  readonly certificates: Certificates | undefined
+  readonly certificateMessages: () => readonly CertificateMessage[]
+}
+
+/** Refuses a balancer that cannot start, before any service is started. */
+export function checkBalancer({ config, clock, log }: HostContext): Promise<void> {
+  return checkBalancing(config, { clock, log: componentLog(log, 'balancer') })
+}
+
+/** Starts or adopts HAProxy, with its certificates, if this node is a balancer. */
+export async function startBalancer(
+  node: NodeContext,
+  parts: {
+    peers: Peers
+    dashboard: Dashboard
+    containers: ContainerWatcher | undefined
+    routes: RouteClaims
+  },
+): Promise<BalancerParts> {
+  const { config, clock, serf, scope, signal, components } = node
+  const {
+    peers: { askBalancer },
+    dashboard,
+    containers,
+    routes,
+  } = parts
+  const generations = new Generations(join(config.state_dir, 'generations'), node)
+  const inForce = config.balancer && (await generations.load(config.balancer))
+  const certificates =
+    inForce && (await startCertificates(config, inForce.settings, { ...node, askBalancer }, scope))
+  const balancing =
+    inForce && (await startBalancing(config, inForce, { ...node, containers, routes }, scope, signal))
+  if (balancing !== undefined) await dashboard.listenForHaproxy()
+  // Not while a rollback is in force, because `record` would end it.
+  if (config.balancer && !generations.rolledBackTo) await generations.record(config.balancer, 'start')
+  const reportDeps = { clock, serf, canShare: askBalancer !== undefined, certificates, balancing }
+  components.add({
+    api: {
+      keys: dashboard.commands(serf, balancing),
+      certificates: ip => certificates?.shareWith(ip),
+    },
+    warnings: () => [...(balancing?.warnings() ?? []), ...certificateWarnings(reportDeps)],
+    prepareToLeave: () => balancing?.drains.stopTurns(),
+    stop: how => balancing?.balancer.stop({ keepHaproxy: how === 'handover' }),
+  })
+  return {
+    generations,
+    balancing,
+    certificates,
+    certificateMessages: () => certificateMessages(reportDeps),
+  }
+}
+
+/** Orders and renews the balancer's certificates in the background. */
+export function renewCertificates(
+  { supervisor, scope }: NodeContext,
+  { certificates, balancing }: BalancerParts,
+  configuring: Configuring,
+): void {
+  if (certificates === undefined || balancing === undefined) return
+  const reload = () => configuring.applyAgain('acme', 'certificates')
+  keepCertificates(certificates, { balancer: balancing.balancer, supervisor, reload }, scope)
+}

@@ -1,0 +1,22 @@
+import { type AgentConfig, saveLastGood } from '../../config/index.ts'
+import type { EventHandlers } from '../../handlers/index.ts'
+import { Configuring } from '../apply/configuring.ts'
+import type { HostServices } from '../services/services.ts'
+import type { BalancerParts } from './balancer.ts'
+import type { NewNode } from './gossip.ts'
+
+/**
+ * Lets operators plan, apply and roll back a configuration.
+ * @param loaded the configuration as the files have it. It is kept for an agent that finds them broken
+ */
+export async function manageConfiguration(
+  node: NewNode,
+  loaded: AgentConfig,
+  parts: BalancerParts & { services: HostServices; handlers: EventHandlers },
+): Promise<Configuring> {
+  const saveFiles = (applied: AgentConfig) => saveLastGood(applied, node.log)
+  await saveFiles(loaded)
+  const configuring = new Configuring(node.config, { ...node, ...parts, saveFiles })
+  node.components.add({ api: { configuring }, warnings: () => configuring.warnings() })
+  return configuring
+}

@@ -1,0 +1,46 @@
+import type { Deps, Scope } from '../../base/index.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import type { Keyring } from '../../memberlist/index.ts'
+import type { Engine, Serf } from '../../serf/index.ts'
+import type { Supervisor } from '../../supervisor/index.ts'
+import type { Components } from '../component.ts'
+import type { JournalWriter } from '../journal/journal-writer.ts'
+import type { AgentLog } from '../rpc/rpc.ts'
+import type { StartupAbort } from '../services/services.ts'
+
+/** The things that the agent gets from its process. */
+export interface AgentDeps extends Deps {
+  readonly log: AgentLog
+  readonly pid: number
+  /** Reads files, environment and flags again. @throws ConfigError */
+  readonly readConfig: () => AgentConfig
+  readonly startupAbort: StartupAbort
+  /** Gets the output of the main service. */
+  readonly printOutput: (line: string) => void
+}
+
+/** The things that the first components can use. */
+export interface HostContext extends AgentDeps {
+  /** The configuration at the start. */
+  readonly config: AgentConfig
+  /** Owns all that is started, and releases it in reverse order. */
+  readonly scope: Scope
+  /** Aborts the start. */
+  readonly signal: AbortSignal
+  readonly components: Components
+}
+
+/** The things that a component can use as soon as this host is a node of the ring. */
+export interface NodeContext extends HostContext {
+  /** The name of this node. */
+  readonly node: string
+  readonly journal: Journal
+  readonly journalWriter: JournalWriter
+  readonly supervisor: Supervisor
+  readonly serf: Engine
+  /** The same object as `serf`. Undefined if a real Serf agent does the gossip. */
+  readonly gossip: Serf | undefined
+  /** The current ring keys. Undefined without encryption. */
+  readonly keyring: Keyring | undefined
+}

@@ -1,0 +1,122 @@
+import { isMainOfContainer } from '../../base/index.ts'
+import {
+  followAddress,
+  isOwnQuery,
+  keyWarnings,
+  NodeTags,
+  type Peers,
+  pingBalancers,
+  startEngine,
+  startJoining,
+  startPeers,
+  TagsFile,
+} from '../../cluster/index.ts'
+import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../handlers/index.ts'
+import type { SerfEvent } from '../../serf/index.ts'
+import type { Supervisor } from '../../supervisor/index.ts'
+import type { Agent } from '../agent.ts'
+import type { Balancing } from '../balancer/balancing.ts'
+import { EventLog, memberReport } from '../journal/event-log.ts'
+import type { JournalWriter } from '../journal/journal-writer.ts'
+import { rpcWarnings, startRpc } from '../rpc/rpc.ts'
+import type { HostContext, NodeContext } from './context.ts'
+
+/** A node that has just begun to gossip. */
+export interface NewNode extends NodeContext {
+  readonly tags: NodeTags
+  /** The tags of the node's first message. */
+  readonly firstTags: Record<string, string>
+  /** Returns the events since the start of gossip, and stops collecting them. */
+  readonly earlyEvents: () => SerfEvent[]
+}
+
+/** Makes this node's tags from the configuration and from the services that are ready. */
+export function createTags({ config, log }: HostContext, supervisor: Supervisor): NodeTags {
+  const { tags_file } = config.cluster
+  return new NodeTags(config.node.tags, config.services, {
+    log,
+    supervisor,
+    file: tags_file === undefined ? undefined : new TagsFile(tags_file),
+    isMainOfContainer: isMainOfContainer(),
+  })
+}
+
+/** Makes this host a node. It knows no other member before `joinRing`. */
+export async function startGossip(
+  host: HostContext,
+  journalWriter: JournalWriter,
+  supervisor: Supervisor,
+  tags: NodeTags,
+): Promise<NewNode> {
+  const { scope, signal, components } = host
+  const firstTags = tags.all()
+  const { serf, gossip, keyring } = await startEngine(host.config, firstTags, host, scope, signal)
+  const joinsNow = gossip !== undefined // with `engine: serf`, this node is already in the ring
+  journalWriter.followMembers(serf, joinsNow, scope)
+  const earlyEvents = collectEarlyEvents(serf, joinsNow)
+  const node = serf.local().name // with `engine: serf`, it can differ from `node.name`
+  const config = { ...host.config, node: { ...host.config.node, name: node } }
+  components.add({
+    api: { node, members: async () => serf.members().map(memberReport) },
+    warnings: () => keyWarnings(config),
+  })
+  const { journal } = journalWriter
+  return {
+    ...host,
+    config,
+    node,
+    journal,
+    journalWriter,
+    supervisor,
+    serf,
+    gossip,
+    keyring,
+    tags,
+    firstTags,
+    earlyEvents,
+  }
+}
+
+/** Lets this agent ask other agents, and answer them. */
+export async function connectPeers(node: NodeContext): Promise<Peers> {
+  const { config, log, serf, keyring, scope, components } = node
+  const peers = await startPeers(
+    config,
+    { log, serf, ring: keyring, backend: () => components.backend() },
+    scope,
+  )
+  components.add({ api: { askNode: peers.askNode } })
+  return peers
+}
+
+/** Gossips each change of this node's services. */
+export function announceServices({ tags, firstTags, serf, supervisor, scope }: NewNode): void {
+  tags.follow(serf, firstTags)
+  scope.defer(supervisor.onChange(() => void tags.announce()))
+}
+
+/** Gives the ring's events to the handler scripts and to the API. */
+export function handleEvents(node: NewNode): EventHandlers {
+  const { config, clock, log, serf, scope, components } = node
+  const events = new EventLog(clock)
+  scope.defer(serf.onEvent(event => events.append(event)))
+  components.add({ api: { events: (since, waitMs) => events.after(since, waitMs) } })
+  return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())
+}
+
+/** Answers Serf's RPC. A real Serf agent does that itself. */
+export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
+  const { config, gossip, scope, signal, components } = node
+  components.add({ warnings: () => rpcWarnings(config) })
+  if (gossip !== undefined) await startRpc(config, { ...node, serf: gossip, agent }, scope, signal)
+}
+
+/** Joins the ring in the background, and stays in it when the host's address changes. */
+export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
+  const { config, gossip, scope, components } = node
+  startJoining(config, { ...node, onJoined: () => balancing?.updateServers() }, scope)
+  if (gossip === undefined) return
+  pingBalancers(gossip, node, scope)
+  const restart = () => agent.restart()
+  components.add({ warnings: followAddress(gossip.local().ip, { ...node, restart }, scope) })
+}

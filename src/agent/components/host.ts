@@ -1,0 +1,46 @@
+import { startApi } from '../../api/index.ts'
+import { componentLog } from '../../base/index.ts'
+import { assertTagsFit } from '../../cluster/index.ts'
+import type { Supervisor } from '../../supervisor/index.ts'
+import { Dashboard } from '../dashboard.ts'
+import { claimDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
+import { isDiskFull } from '../drivers/usage.ts'
+import { type JournalWriter, startJournalWriter } from '../journal/journal-writer.ts'
+import { startServices } from '../services/services.ts'
+import type { HostContext } from './context.ts'
+
+/** Checks the configuration, and that no other agent uses the directories. */
+export async function claimHost(host: HostContext): Promise<void> {
+  const { config, clock, log, scope, signal, components } = host
+  const { state_dir } = config
+  for (const warning of config.warnings) log.warn({}, warning)
+  assertTagsFit(config.node.tags, config.services)
+  const lock = await lockRunDir(config.run_dir, clock, signal)
+  scope.defer(() => lock.release({ remove: true }))
+  claimDirectory('state_dir', state_dir)
+  components.add({
+    warnings: () => (isDiskFull(state_dir) ? [{ code: 'disk-full', path: state_dir }] : []),
+  })
+}
+
+/** Opens the journal. Its last record says how the agent has ended. */
+export async function startJournal(host: HostContext): Promise<JournalWriter> {
+  const writer = await startJournalWriter(host.config, host, host.scope)
+  host.components.add({ stop: how => writer.recordAtEnd(how === 'stop' ? 'stopped' : 'handed over') })
+  return writer
+}
+
+/** Opens the API's socket and addresses. Until `openApi`, they answer that the agent is starting. */
+export async function listenForApi(host: HostContext, { journal }: JournalWriter): Promise<Dashboard> {
+  const { config, clock, log, scope, components } = host
+  const deps = { clock, journal, log: componentLog(log, 'api'), backend: () => components.backend() }
+  scope.use(await startApi({ socketPath: config.api.socket }, deps))
+  return await Dashboard.start(config, deps, scope)
+}
+
+/** Starts or adopts the services. This comes before gossip, so the first message lists the ready ones. */
+export async function superviseServices(host: HostContext, writer: JournalWriter): Promise<Supervisor> {
+  const supervisor = await startServices(host.config, host, host.scope)
+  writer.followServices(supervisor, host.scope)
+  return supervisor
+}

@@ -1,0 +1,73 @@
+import { join } from 'node:path'
+import type { NodeTags, Peers } from '../../cluster/index.ts'
+import {
+  type ContainerWatcher,
+  followRoutes,
+  RouteClaims,
+  JsonFile,
+  routesTag,
+  routeWarnings,
+  watchContainers,
+} from '../../providers/index.ts'
+import type { Configuring } from '../apply/configuring.ts'
+import type { HostContext, NodeContext } from './context.ts'
+import type { NewNode } from './gossip.ts'
+
+/** Finds the containers with labels. This comes before gossip, so the first message lists them. */
+export async function findContainers(
+  host: HostContext,
+  tags: NodeTags,
+): Promise<ContainerWatcher | undefined> {
+  const { config, scope } = host
+  const containers = config.docker.discover ? await watchContainers(config, host, scope) : undefined
+  tags.setContainers(containers?.publishedServers() ?? [])
+  return containers
+}
+
+/** Loads the routes that labels have asked for before this start. */
+export async function loadLabelRoutes(
+  node: NodeContext,
+  containers: ContainerWatcher | undefined,
+): Promise<RouteClaims> {
+  const { config, log } = node
+  const routes = new RouteClaims(new JsonFile(join(config.state_dir, 'routes.json')), log)
+  if (config.balancer !== undefined) await routes.load()
+  if (containers === undefined) routes.set(node.node)
+  return routes
+}
+
+/** Tells the balancers of other hosts about this host's containers. */
+export function announceContainers(node: NewNode, containers: ContainerWatcher | undefined): void {
+  const { tags, serf, keyring, scope, components } = node
+  components.add({
+    api: { routes: () => containers?.publishedRoutes() },
+    warnings: () => [
+      ...(containers?.warnings() ?? []),
+      ...routeWarnings(containers, serf, keyring !== undefined),
+    ],
+  })
+  if (containers === undefined) return
+  // Without a ring key, other hosts cannot ask for the routes.
+  const announce = () =>
+    tags.setContainers(
+      containers.publishedServers(),
+      keyring && routesTag(containers.publishedRoutes()),
+    )
+  scope.defer(containers.onChange(announce))
+  announce()
+}
+
+/** Changes this node's balancer, if it has one, when labels ask for other routes. */
+export function followLabelRoutes(
+  node: NodeContext,
+  parts: {
+    routes: RouteClaims
+    containers: ContainerWatcher | undefined
+    configuring: Configuring
+    peers: Peers
+  },
+): void {
+  if (node.config.balancer === undefined) return
+  const askNode = node.keyring && parts.peers.askNode
+  followRoutes(parts.routes, { ...node, ...parts, askNode }, node.scope)
+}

@@ -1,0 +1,23 @@
+import { RefusedError } from '../../api/index.ts'
+import { isMainOfContainer } from '../../base/index.ts'
+import { Agent } from '../agent.ts'
+import type { Configuring } from '../apply/configuring.ts'
+import type { HostServices } from '../services/services.ts'
+import type { NodeContext } from './context.ts'
+
+const HANDOVER_ENDS_CONTAINER =
+  'nothing was done: this agent is the main process of a container, which would end with it. Restart the container instead'
+
+/** Makes the object that signals and commands use to end this agent. */
+export function createAgent(
+  node: NodeContext,
+  parts: { services: HostServices; configuring: Configuring },
+): Agent {
+  const agent = new Agent({ ...node, ...parts, stopTimeoutMs: node.config.stop_timeout })
+  const handover = async () => {
+    if (isMainOfContainer()) throw new RefusedError(HANDOVER_ENDS_CONTAINER)
+    void agent.handover() // the client gets its answer before the API ends
+  }
+  node.components.add({ api: { handover } })
+  return agent
+}
