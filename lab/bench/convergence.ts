@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { Bench } from './bench.ts'
 import { membersCommand } from './members-plan.ts'
 import { eventSpreadMs, queryTimes } from './news.ts'
-import { type Counts, Ring, type AgentKind } from '../harness/ring.ts'
+import { type Counts, Ring, type AgentKind } from '../harness/members.ts'
 import { head, row } from './table.ts'
 
 /** Members that stay in the cluster all the time; the one that comes and goes makes it 100. */

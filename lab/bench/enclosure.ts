@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { part } from '../harness/parts.ts'
+import { part } from '../harness/test-process.ts'
 
 /**
  * Ends with this process, also when that is killed; SIGINT and SIGTERM end it at once.

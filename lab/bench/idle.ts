@@ -3,10 +3,10 @@ import { execFileSync } from 'node:child_process'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { RpcClient } from '../../src/serf/index.ts'
-import type { Part } from '../harness/parts.ts'
+import type { Part } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { processorMs, statusMib } from './processor.ts'
-import { Ring } from '../harness/ring.ts'
+import { Ring } from '../harness/members.ts'
 import { head, row } from './table.ts'
 
 const SIZES = [3, 50, 200]

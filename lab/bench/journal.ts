@@ -1,6 +1,6 @@
 /** Measures a full journal: writing, memory, and asking how the pools were. It has no peer. */
 import { join, resolve } from 'node:path'
-import { Part } from '../harness/parts.ts'
+import { Part } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import type { JournalCost } from './journaled.ts'
 import { median } from './table.ts'

@@ -1,5 +1,5 @@
 /** How soon news is everywhere: a user event at all of a cluster, the acks of a query from all of it. */
-import type { Ring } from '../harness/ring.ts'
+import type { Ring } from '../harness/members.ts'
 
 const EVENT_BYTES = 64
 /** Longer than a full exchange takes to bring an event that gossip has missed, or a cluster of 100 gives a query (6.4 s). */

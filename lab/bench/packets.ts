@@ -13,7 +13,7 @@ import {
 } from '../../src/memberlist/index.ts'
 import type { Bench } from './bench.ts'
 import { processorMs } from './processor.ts'
-import { Ring, type AgentKind } from '../harness/ring.ts'
+import { Ring, type AgentKind } from '../harness/members.ts'
 import { head, row } from './table.ts'
 
 const PINGS = 20_000

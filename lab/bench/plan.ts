@@ -3,7 +3,7 @@
  * no peer to set beside it.
  */
 import { join, resolve } from 'node:path'
-import { Part } from '../harness/parts.ts'
+import { Part } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { MANY } from './plan-pool.ts'
 import type { ChangesCost, ManyCost } from './planned.ts'

@@ -1,6 +1,6 @@
 /** How much `muster prove` can send before it is late itself: the rate grows until it says so. There is no peer to set beside it. */
 import { resolve } from 'node:path'
-import { eventually, Part } from '../harness/parts.ts'
+import { eventually, Part } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import type { ProverCost } from './proved.ts'
 

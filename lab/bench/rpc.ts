@@ -1,10 +1,10 @@
 /** Measures an agent's RPC: calls per second on one connection and on eight, and the cost of each. */
 import type { RpcClient } from '../../src/serf/index.ts'
 import { connectRpc } from '../../src/serf/index.ts'
-import type { Part } from '../harness/parts.ts'
+import type { Part } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { processorMs } from './processor.ts'
-import { Ring } from '../harness/ring.ts'
+import { Ring } from '../harness/members.ts'
 import { head, row } from './table.ts'
 
 const HOSTS = { serf: 1, muster: 2 }

@@ -1,6 +1,6 @@
 /** How fast simulated clusters run, how large they may be, and whether they grow in a week. There is no peer to set beside them. */
 import { resolve } from 'node:path'
-import { Part } from '../harness/parts.ts'
+import { Part } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import type { SimulationCost, SimulationPlan } from './simulated.ts'
 

@@ -5,7 +5,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer, get, request, type Server } from 'node:https'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { eventually, part } from './parts.ts'
+import { eventually, part } from './test-process.ts'
 import type { Tier } from './tier.ts'
 
 const HOST = 200

@@ -1,7 +1,7 @@
 /** Debian's Chromium, for tests and pictures of the dashboard. */
 import axe from 'axe-core'
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
-import { BROKEN_MS, part } from './parts.ts'
+import { BROKEN_MS, part } from './test-process.ts'
 
 export type { Browser, Page }
 

@@ -15,7 +15,7 @@ import { type Clock, identify, type ProcessIdentity, signalProcess } from '../..
 import { get } from './get.ts'
 import { carefulTemplate, handWrittenTemplate } from './demo-templates.ts'
 import { MARK, sweep } from './leftovers.ts'
-import { type Part, part } from './parts.ts'
+import { type Part, part } from './test-process.ts'
 import { canListen } from './ports.ts'
 import { untilGone } from './processes.ts'
 import { type Ports, Tier, type TierAgent, WEBAPP } from './tier.ts'

@@ -20,7 +20,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { freshNumber, type TierHosts, Namespace } from './namespaces.ts'
-import { part } from './parts.ts'
+import { part } from './test-process.ts'
 
 const run = promisify(execFile)
 const GOSSIP_PORT = 7946

@@ -2,7 +2,7 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { promisify } from 'node:util'
-import { part } from './parts.ts'
+import { part } from './test-process.ts'
 
 const run = promisify(execFile)
 /**

@@ -21,8 +21,8 @@ import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/i
 import { classicTemplate } from './classic-template.ts'
 import { type TierHosts, Loopback } from './namespaces.ts'
 import { get } from './get.ts'
-import { eventually, Part, part } from './parts.ts'
-import type { RingAgent } from './ring.ts'
+import { eventually, Part, part } from './test-process.ts'
+import type { RingAgent } from './members.ts'
 
 const run = promisify(execFile)
 const ROOT = resolve(import.meta.dirname, '../..')

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { openPage, startBrowser } from '../harness/browser.ts'
-import { eventually, part } from '../harness/parts.ts'
+import { eventually, part } from '../harness/test-process.ts'
 import { loadOn, PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../harness/tier.ts'
 
 /** The lines of the figures show this much traffic before the crash, and a third of it after it. */

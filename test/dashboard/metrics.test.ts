@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { get } from '../../lab/harness/get.ts'
-import { eventually, part } from '../../lab/harness/parts.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
 import { loadOn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 
 const EXAMPLES = join(import.meta.dirname, '../../examples/prometheus')

@@ -13,9 +13,9 @@ import {
   startBrowser,
   WIDE,
 } from '../../lab/harness/browser.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { sleep, systemClock } from '../../src/base/index.ts'
-import { Ring } from './support/ring.ts'
+import { Ring } from './support/shop.ts'
 import { TROUBLES } from './support/troubles.ts'
 
 const IS_FULL = process.env['PAGE'] !== undefined

@@ -10,9 +10,9 @@ import {
   startBrowser,
   WIDE,
 } from '../../lab/harness/browser.ts'
-import { eventually } from '../../lab/harness/parts.ts'
 import { ScriptedAgent } from './support/scripted-agent.ts'
 import { NOW_MS, REPORTS } from './support/reports.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 
 const VIEWS = {
   light: { ...WIDE, colorScheme: 'light' },

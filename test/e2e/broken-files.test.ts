@@ -3,8 +3,8 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
-import { eventually, Part } from '../../lab/harness/parts.ts'
-import { members, Ring } from '../../lab/harness/ring.ts'
+import { eventually, Part } from '../../lab/harness/test-process.ts'
+import { members, Ring } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

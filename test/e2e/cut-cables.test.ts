@@ -1,7 +1,7 @@
 /** Hosts whose cables are cut while users are served, and healed: nobody notices what can still be reached. */
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import {
   loadOn,
   PATIENT_CHECK,

@@ -1,7 +1,7 @@
 /** Requests wait while no server of their pool answers. */
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { loadOn, Tier, untilReady, verdictOn } from '../../lab/harness/tier.ts'
 
 const FROZEN_MS = 8_000

@@ -5,7 +5,7 @@ import { request } from 'node:http'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../src/api/index.ts'
-import { eventually, Part } from '../../lab/harness/parts.ts'
+import { eventually, Part } from '../../lab/harness/test-process.ts'
 import { askMany, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import {
   ask,
   loadOn,

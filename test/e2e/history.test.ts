@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import type { HistoryPage, HistoryPools } from '../../src/api/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { poolOf, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 const run = promisify(execFile)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../support/drivers/site.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 
 test.concurrent('a balancer boots with a full disk, and serves also a server that is new', async () => {

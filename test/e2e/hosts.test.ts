@@ -2,7 +2,7 @@
 import { networkInterfaces } from 'node:os'
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { ask, Tier, WEBAPP } from '../../lab/harness/tier.ts'
 
 /** Whether host 1 has an answer of host 2 within half a second; port 7946 is what agents gossip on. */

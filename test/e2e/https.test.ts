@@ -9,7 +9,7 @@ import { describe, expect, test } from 'vitest'
 import { TestAuthority } from '../../lab/harness/authority.ts'
 import { keyFor, send } from '../../lab/harness/keys.ts'
 import { get } from '../../lab/harness/get.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import {
   loadOn,
   type MusterConfig,

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { keyFor, open, send } from '../../lab/harness/keys.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { apiRequest, type HistoryPage } from '../../src/api/index.ts'
 

@@ -10,7 +10,7 @@ import { type Balancer, startBalancer } from '../../src/haproxy/index.ts'
 import type { WantedServer } from '../../src/pool/index.ts'
 import { spawnSupervise } from '../support/index.ts'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import { eventually, part } from '../../lab/harness/parts.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
 import { settingsOf } from '../support/balancer-settings.ts'
 
 const run = promisify(execFile)

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { expect, test } from 'vitest'
-import { eventually, Part } from '../../lab/harness/parts.ts'
+import { eventually, Part } from '../../lab/harness/test-process.ts'
 import { Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 /** Like many applications, it ends only when all its connections have. `/end` ends the streams. */

@@ -3,8 +3,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { execFile } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
-import { members } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { members } from '../../lab/harness/members.ts'
 import { Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

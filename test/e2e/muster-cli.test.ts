@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, Part, part } from '../../lab/harness/parts.ts'
+import { eventually, Part, part } from '../../lab/harness/test-process.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const IP = '127.0.72.1'

@@ -1,7 +1,7 @@
 /** A host gets another address, as by DHCP. */
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 /** The settings that `muster init` writes. */

@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/parts.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
 import { ask, askMany, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 /** A site on port 8080 with one line of `global` and the options of its servers. */

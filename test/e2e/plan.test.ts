@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { ApplyReport, PlanReport } from '../../src/api/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { ask, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 interface Outcome {

@@ -5,7 +5,7 @@ import { createServer, request, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, Part, part } from '../../lab/harness/parts.ts'
+import { eventually, Part, part } from '../../lab/harness/test-process.ts'
 import { ask, WEBAPP } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 
 /** Starts an agent with this application. @returns what `muster restart` prints, also after a failure */

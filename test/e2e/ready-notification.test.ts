@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../src/api/index.ts'
-import { eventually, part } from '../../lab/harness/parts.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

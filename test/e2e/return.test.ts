@@ -1,7 +1,7 @@
 /** A balancer that leaves on purpose and comes back: nobody goes after a member that left, so that it has to be found. */
 import { connect } from 'node:net'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { loadOn, poolOf, Tier, untilReady } from '../../lab/harness/tier.ts'
 
 const NAMES = ['web-2', 'web-3', 'web-4']

@@ -5,7 +5,7 @@
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/parts.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
 import { ask, linesOf, Tier, untilReady, WEBAPP } from '../../lab/harness/tier.ts'
 
 interface Directory {

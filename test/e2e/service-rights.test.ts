@@ -12,7 +12,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { loadConfig, loadLastGood } from '../../src/config/index.ts'
 import { saveLastGood } from '../../src/config/last-good.ts'

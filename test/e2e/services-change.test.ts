@@ -2,8 +2,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
-import { serf } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { serf } from '../../lab/harness/members.ts'
 import { ask, linesOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 const SLOW_MS = 12_000

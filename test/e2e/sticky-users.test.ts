@@ -13,7 +13,7 @@ import { apiRequest, type HistoryPage } from '../../src/api/index.ts'
 import { Scope } from '../../src/base/index.ts'
 import { rpcSocketOf } from '../../src/api/index.ts'
 import { connectRpc, type RpcClient } from '../../src/serf/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

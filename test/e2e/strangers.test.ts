@@ -4,7 +4,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { apiRequest } from '../../src/api/index.ts'
 

@@ -13,7 +13,7 @@ import { join, resolve } from 'node:path'
 import { connect } from 'node:tls'
 import { expect, test } from 'vitest'
 import type { Load } from '../../lab/load/index.ts'
-import { eventually, part } from '../../lab/harness/parts.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
 import {
   PATIENT_CHECK,
   loadOn,

@@ -6,8 +6,8 @@ import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest, type WhyReport } from '../../src/api/index.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually, part } from '../../lab/harness/parts.ts'
-import { serf } from '../../lab/harness/ring.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
+import { serf } from '../../lab/harness/members.ts'
 import { ask, poolOf, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

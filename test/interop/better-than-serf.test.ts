@@ -5,8 +5,8 @@ import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
-import { BROKEN_MS, eventually, Part, part } from '../../lab/harness/parts.ts'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/ring.ts'
+import { BROKEN_MS, eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
 import { linesOf } from '../../lab/harness/tier.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')

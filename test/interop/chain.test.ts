@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
-import { serf } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { serf } from '../../lab/harness/members.ts'
 import {
   ask,
   loadOn,

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually, Part, part } from '../../lab/harness/parts.ts'
-import { type MemberRow } from '../../lab/harness/ring.ts'
+import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { type MemberRow } from '../../lab/harness/members.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 

@@ -2,8 +2,8 @@ import { describe, test } from 'vitest'
 import { Scope, seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
 import { startRemoteSerf, startSerf } from '../../src/serf/index.ts'
 import { type EnginePair, engineConformance } from '../support/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
-import { members, Ring } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { members, Ring } from '../../lab/harness/members.ts'
 
 const deps = { clock: systemClock, random: seededRandom(3), log: silentLog }
 const tags = { role: 'web' }

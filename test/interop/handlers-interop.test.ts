@@ -1,8 +1,8 @@
 import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/parts.ts'
-import { serf } from '../../lab/harness/ring.ts'
+import { eventually, part } from '../../lab/harness/test-process.ts'
+import { serf } from '../../lab/harness/members.ts'
 import { ask, linesOf, Tier } from '../../lab/harness/tier.ts'
 
 /** The usual hand-made balancer: a `server` line per member, and a reload by hand. */

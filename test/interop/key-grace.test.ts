@@ -3,8 +3,8 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
 
 const newKey = () => randomBytes(16).toString('base64')
 

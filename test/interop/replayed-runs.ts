@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { systemClock } from '../../src/base/index.ts'
 import type { Console } from '../../src/cli/serf/console.ts'
 import { runSerf } from '../../src/cli/serf/run.ts'
-import { eventually, Part, part } from '../../lab/harness/parts.ts'
+import { eventually, Part, part } from '../../lab/harness/test-process.ts'
 import { type RecordedRun, recordedRuns } from './recorded-runs.ts'
 import { settled } from './settled-runs.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
-import { type MemberRow, members, Ring, type RingAgent, serf } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { type MemberRow, members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
 
 const KEY = 'AAECAwQFBgcICQoLDA0ODw=='
 type Start = readonly ['serf' | 'muster', string]

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, Part, part } from '../../lab/harness/parts.ts'
+import { eventually, Part, part } from '../../lab/harness/test-process.ts'
 import { type RecordedRun, recordedRuns } from './recorded-runs.ts'
 import { settled } from './settled-runs.ts'
 

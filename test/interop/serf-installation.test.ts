@@ -13,8 +13,8 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { Namespace } from '../../lab/harness/namespaces.ts'
-import { eventually, Part, part } from '../../lab/harness/parts.ts'
-import { type MemberRow } from '../../lab/harness/ring.ts'
+import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { type MemberRow } from '../../lab/harness/members.ts'
 
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 /** The unit file of Debian's package, wherever that was put. */

@@ -2,8 +2,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
 
 type Kind = 'serf' | 'muster'
 const other = (kind: Kind): Kind => (kind === 'serf' ? 'muster' : 'serf')

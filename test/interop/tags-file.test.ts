@@ -2,7 +2,7 @@
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/ring.ts'
+import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
 
 const MAKES = ['serf', 'muster'] as const
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/parts.ts'
-import { serf } from '../../lab/harness/ring.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
+import { serf } from '../../lab/harness/members.ts'
 import { askMany, readyIn, Tier } from '../../lab/harness/tier.ts'
 
 test.concurrent('a web server with a plain `serf agent -tag role=backend` beside it gets traffic until the agent leaves', async () => {

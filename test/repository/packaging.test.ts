@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import { part } from '../../lab/harness/parts.ts'
+import { part } from '../../lab/harness/test-process.ts'
 import { loadConfig } from '../../src/config/index.ts'
 
 const PACKAGING = resolve(import.meta.dirname, '../../packaging')

@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { Load } from '../../lab/load/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import {
   loadOn,
   PATIENT_CHECK,

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../src/cli/client/log-source.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 
 /** Prints its pid, a number and the time, 20 times a second. */

@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import type { AgentStatus, DrainList, HistoryPage } from '../../src/api/index.ts'
-import { eventually } from '../../lab/harness/parts.ts'
+import { eventually } from '../../lab/harness/test-process.ts'
 import { loadOn, Tier, type TierAgent, untilReady, verdictOn } from '../../lab/harness/tier.ts'
 
 const NEW = resolve(import.meta.dirname, '../../bin/muster')

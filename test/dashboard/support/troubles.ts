@@ -3,10 +3,10 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
-import { eventually } from '../../../lab/harness/parts.ts'
+import { eventually } from '../../../lab/harness/test-process.ts'
 import { loadOn } from '../../../lab/harness/tier.ts'
 import type { Harm } from '../../../src/api/index.ts'
-import { type Ring, type RingOptions, type ServerName, SERVERS } from './ring.ts'
+import { type Ring, type RingOptions, type ServerName, SERVERS } from './shop.ts'
 
 export interface Trouble extends RingOptions {
   /** Starts the trouble. */

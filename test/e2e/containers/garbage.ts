@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { eventually } from '../../../lab/harness/parts.ts'
+import { eventually } from '../../../lab/harness/test-process.ts'
 import { Tier } from '../../../lab/harness/tier.ts'
 
 interface Garbage {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { eventually } from '../../../lab/harness/parts.ts'
+import { eventually } from '../../../lab/harness/test-process.ts'
 import { Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
 import { apiRequest } from '../../../src/api/index.ts'
 

@@ -7,7 +7,7 @@ import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import type { Load } from '../../../lab/load/index.ts'
 import { Loopback } from '../../../lab/harness/namespaces.ts'
-import { eventually } from '../../../lab/harness/parts.ts'
+import { eventually } from '../../../lab/harness/test-process.ts'
 import {
   loadOn,
   PATIENT_CHECK,

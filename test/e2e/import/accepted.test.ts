@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { balancer } from '../../../src/haproxy/config/schema.ts'
 import { filesOf } from '../../../src/haproxy/index.ts'
 import { importFile, type SourceFile } from '../../../src/import/index.ts'
-import { part } from '../../../lab/harness/parts.ts'
+import { part } from '../../../lab/harness/test-process.ts'
 import { CONFIGS, expectationsOf, Site } from './site.ts'
 
 /** Returns the file that HAProxy gets while each pool has one member. */

@@ -2,7 +2,7 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { Namespace } from '../../../lab/harness/namespaces.ts'
-import { Part } from '../../../lab/harness/parts.ts'
+import { Part } from '../../../lab/harness/test-process.ts'
 
 /** The haproxy.cfg files in this directory. On a `Site`, they are in `/etc/haproxy`. */
 export const CONFIGS = readdirSync(import.meta.dirname)

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { parse } from 'yaml'
-import { eventually, part } from '../../../lab/harness/parts.ts'
+import { eventually, part } from '../../../lab/harness/test-process.ts'
 import { CONFIGS, expectationsOf, Site } from './site.ts'
 
 const MUSTER = [process.execPath, resolve(import.meta.dirname, '../../../bin/muster')]

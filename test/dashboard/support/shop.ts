@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Load } from '../../../lab/load/index.ts'
 import { type Browser, openPage, type Page } from '../../../lab/harness/browser.ts'
 import { Hosts } from '../../../lab/harness/hosts.ts'
-import { eventually } from '../../../lab/harness/parts.ts'
+import { eventually } from '../../../lab/harness/test-process.ts'
 import {
   loadOn,
   type MusterConfig,

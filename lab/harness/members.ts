@@ -8,7 +8,7 @@ import { formatAddress } from '../../src/base/index.ts'
 import { rpcSocketOf } from '../../src/api/index.ts'
 import { connectRpc, type RpcClient } from '../../src/serf/index.ts'
 import { freshNet } from './namespaces.ts'
-import { eventually, Part, part } from './parts.ts'
+import { eventually, Part, part } from './test-process.ts'
 
 const run = promisify(execFile)
 const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
