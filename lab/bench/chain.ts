@@ -4,13 +4,14 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { apiRequest, type AgentStatus } from '../../src/api/index.ts'
-import { eventually, Part, part } from '../harness/test-process.ts'
+import { MUSTER, programPath } from '../harness/programs.ts'
+import { TestProcess } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 import { command, serving } from './haproxy.ts'
 import { type MembersPlan, membersCommand } from './members-plan.ts'
 import type { Place } from './place.ts'
 import { killAll } from './processes.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const HANDLERS = resolve(import.meta.dirname, 'hand-made')
 const WEB = resolve(import.meta.dirname, 'web.mjs')
 const BALANCER_HOST = 1
@@ -21,7 +22,7 @@ export type Make = 'muster' | 'hand-made'
 /** A server whose web process can be killed. */
 export interface Crashable {
   readonly ip: string
-  readonly agent: Part
+  readonly agent: TestProcess
   /** The pid of its web process, now. */
   webPid(): Promise<number>
   /** Starts the web process again where nobody else does. */
@@ -44,9 +45,9 @@ export class Chain implements AsyncDisposable {
   readonly make: Make
   readonly #place: Place
   readonly #directory: string
-  readonly #parts: Part[] = []
-  readonly #supervising: Part[] = []
-  #balancer: Part | undefined
+  readonly #parts: TestProcess[] = []
+  readonly #supervising: TestProcess[] = []
+  #balancer: TestProcess | undefined
 
   /** @param place its hosts, from 1: what a killed agent of another chain leaves running still has its addresses */
   constructor(make: Make, place: Place, directory: string) {
@@ -71,7 +72,7 @@ export class Chain implements AsyncDisposable {
   }
 
   /** The balancer's agent. */
-  get balancer(): Part {
+  get balancer(): TestProcess {
     if (this.#balancer === undefined) throw new Error(`${this.make}: no balancer has been started`)
     return this.#balancer
   }
@@ -118,7 +119,7 @@ export class Chain implements AsyncDisposable {
   }
 
   /** A web server that listens, without an agent. */
-  async web(host: number): Promise<Part> {
+  async web(host: number): Promise<TestProcess> {
     const web = this.webStarting([host])
     await eventually(
       () => fetch(`http://${this.ip(host)}:3000/`),
@@ -128,7 +129,7 @@ export class Chain implements AsyncDisposable {
   }
 
   /** One web server on all of these hosts, which have to be one; it may not listen yet. */
-  webStarting(hosts: readonly number[]): Part {
+  webStarting(hosts: readonly number[]): TestProcess {
     return this.#part(
       [process.execPath, WEB],
       { HOST: hosts.map(host => this.ip(host)).join() },
@@ -137,7 +138,7 @@ export class Chain implements AsyncDisposable {
   }
 
   /** Serf's members in one process, none of them with a program of its own; see `members.ts`. */
-  members(plan: MembersPlan): Part {
+  members(plan: MembersPlan): TestProcess {
     return this.#part(membersCommand(plan))
   }
 
@@ -146,10 +147,10 @@ export class Chain implements AsyncDisposable {
    * @param host joins the balancer's host, unless it is that itself
    * @param joins address and port to join instead
    */
-  agent(host: number, joins = `${this.ip(BALANCER_HOST)}:7946`): Part {
+  agent(host: number, joins = `${this.ip(BALANCER_HOST)}:7946`): TestProcess {
     const own = join(this.#directory, `n${host}`)
     const ip = this.ip(host)
-    const program = this.make === 'muster' ? [process.execPath, MUSTER] : [part('serf')]
+    const program = this.make === 'muster' ? [process.execPath, MUSTER] : [programPath('serf')]
     const flags = [
       'agent',
       `-node=n${host}`,
@@ -183,7 +184,7 @@ export class Chain implements AsyncDisposable {
     await killAll(`${this.#directory}/`, 'haproxy.cfg')
   }
 
-  #musterBalancer({ slots, joins, hasStatsPage = false }: BalancerOptions): Part {
+  #musterBalancer({ slots, joins, hasStatsPage = false }: BalancerOptions): TestProcess {
     const site = `${this.ip(BALANCER_HOST)}:8080`
     const stats = hasStatsPage && `${this.ip(BALANCER_HOST)}:1936`
     const web = slots === undefined ? {} : { slots }
@@ -194,7 +195,7 @@ export class Chain implements AsyncDisposable {
     return this.#configured('lb', BALANCER_HOST, config, joins).agent
   }
 
-  #handMadeBalancer({ joins, updates = false }: BalancerOptions): Part {
+  #handMadeBalancer({ joins, updates = false }: BalancerOptions): TestProcess {
     writeFileSync(join(this.#directory, 'members'), '')
     const ip = this.ip(BALANCER_HOST)
     const handlers = [
@@ -212,7 +213,7 @@ export class Chain implements AsyncDisposable {
     ]
     const joined = joins === undefined ? [] : [`-join=${this.ip(joins)}:7946`]
     const env = { CHAIN_DIR: this.#directory, CHAIN_SITE: `${ip}:8080` }
-    return this.#part([part('serf'), ...flags, ...joined, ...handlers], env, BALANCER_HOST)
+    return this.#part([programPath('serf'), ...flags, ...joined, ...handlers], env, BALANCER_HOST)
   }
 
   #supervised(host: number): Crashable {
@@ -236,7 +237,7 @@ export class Chain implements AsyncDisposable {
     host: number,
     config: object,
     joins?: number,
-  ): { agent: Part; socket: string } {
+  ): { agent: TestProcess; socket: string } {
     const own = join(this.#directory, name)
     mkdirSync(own, { recursive: true })
     const [file, socket] = [join(own, 'muster.yaml'), join(own, 'a.sock')]
@@ -250,15 +251,15 @@ export class Chain implements AsyncDisposable {
     }
   }
 
-  #part(argv: readonly string[], env: Record<string, string> = {}, host = BALANCER_HOST): Part {
-    const started = new Part([...this.#place.enter(host), ...argv], env)
+  #part(argv: readonly string[], env: Record<string, string> = {}, host = BALANCER_HOST): TestProcess {
+    const started = new TestProcess([...this.#place.enter(host), ...argv], env)
     this.#parts.push(started)
     return started
   }
 }
 
 /** Waits for the end of a process that was told to end. @throws when it takes longer than `withinMs` */
-export async function ended(one: Part, withinMs: number): Promise<void> {
+export async function ended(one: TestProcess, withinMs: number): Promise<void> {
   if (one.child.exitCode !== null || one.child.signalCode !== null) return
   await once(one.child, 'exit', { signal: AbortSignal.timeout(withinMs) })
 }

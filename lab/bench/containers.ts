@@ -1,15 +1,16 @@
 /** Services in containers beside the same services as processes, on one host with a balancer. */
 import { readFileSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { apiRequest } from '../../src/api/index.ts'
 import { IMAGE, TestEngine } from '../harness/docker-engine.ts'
 import { get } from '../harness/get.ts'
-import { eventually, Part } from '../harness/test-process.ts'
+import { MUSTER } from '../harness/programs.ts'
+import { TestProcess } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { statusMib } from './processor.ts'
 import { head, row } from './table.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const CRASHES = 15
 const CONTAINERS = 50
 /** Tells when it listens, and when its first request comes that is not a check. */
@@ -109,7 +110,7 @@ async function startHost(bench: Bench, docker: TestEngine, services: object) {
     balancer: { frontends: { http: { bind: '127.0.0.1:8080', pool: 'web' } }, pools: { web: {} } },
   }
   writeFileSync(path('muster.yaml'), JSON.stringify(config))
-  const agent = new Part([process.execPath, MUSTER, 'agent', '-f', path('muster.yaml')])
+  const agent = new TestProcess([process.execPath, MUSTER, 'agent', '-f', path('muster.yaml')])
   const status = () => apiRequest(socket, 'GET /v1/status')
   const isServing = async () =>
     (await status()).balancer?.pools[0]?.servers.some(({ state }) => state === 'ready') === true

@@ -63,7 +63,7 @@ async function timesOf(mix: Mix, bench: Bench): Promise<Times> {
     const isKilled = i >= JOINS
     const make = mix === 'half' ? (['muster', 'serf'] as const)[i % 2] : mix
     const host = FIRST_ACTOR + i
-    const actor = ring.launch(make ?? 'serf', `n${host}`, host, ['-tag=role=backend']).part
+    const actor = ring.launch(make ?? 'serf', `n${host}`, host, ['-tag=role=backend']).process
     await ring.client(host)
     times.join.push(
       await agreed(ring, [...steady, host], { alive: STEADY + 1 }, POLL_MS, () => ring.join(host)),

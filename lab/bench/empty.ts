@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connectRpc } from '../../src/serf/index.ts'
-import { eventually } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { Chain, type Make } from './chain.ts'
 import { onLoopback } from './place.ts'

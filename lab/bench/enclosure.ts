@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { part } from '../harness/test-process.ts'
+import { programPath } from '../harness/programs.ts'
 
 /**
  * Ends with this process, also when that is killed; SIGINT and SIGTERM end it at once.
@@ -21,15 +21,21 @@ export async function enclosed(
 ): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'bench-'))
   const isRoot = process.getuid?.() === 0
-  const spaces = [part('unshare'), ...(isRoot ? [] : ['-Ur']), '-pfn', '--kill-child', '--mount-proc']
-  const init = ['sh', '-c', `${part('ip')} link set lo up && "$@"; exit $?`, 'init'] // stays, and reaps orphans
-  const limited = [part('timeout'), '-k', '1', String(withinS), ...argv]
+  const spaces = [
+    programPath('unshare'),
+    ...(isRoot ? [] : ['-Ur']),
+    '-pfn',
+    '--kill-child',
+    '--mount-proc',
+  ]
+  const init = ['sh', '-c', `${programPath('ip')} link set lo up && "$@"; exit $?`, 'init'] // stays, and reaps orphans
+  const limited = [programPath('timeout'), '-k', '1', String(withinS), ...argv]
   const env = { ...process.env, [variable]: directory, TMPDIR: directory }
   let stopped: NodeJS.Signals | undefined
   try {
     const command = ['--pdeathsig', 'KILL', ...spaces, ...init, ...limited]
     // The pipe ends with the last one that has it: the killed take a moment, and would write on into what is removed.
-    const child = spawn(part('setpriv'), command, {
+    const child = spawn(programPath('setpriv'), command, {
       env,
       stdio: ['ignore', 'inherit', 'inherit', 'pipe'],
     })

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { eventually } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { type BalancerOptions, Chain, type Make } from './chain.ts'
 import { serving } from './haproxy.ts'

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { RpcClient } from '../../src/serf/index.ts'
-import type { Part } from '../harness/test-process.ts'
+import type { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { processorMs, statusMib } from './processor.ts'
 import { Ring } from '../harness/members.ts'
@@ -111,7 +111,7 @@ async function send(client: RpcClient, perMinute: number, signal: AbortSignal): 
 }
 
 /** Measures all of them over the same seconds, after some of rest. */
-async function idleCosts(agents: readonly Part[]): Promise<IdleCost[]> {
+async function idleCosts(agents: readonly TestProcess[]): Promise<IdleCost[]> {
   await pause(SETTLE_MS)
   const pids = agents.map(agent => agent.child.pid as number)
   const startedAtMs = performance.now()

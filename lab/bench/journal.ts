@@ -1,6 +1,6 @@
 /** Measures a full journal: writing, memory, and asking how the pools were. It has no peer. */
 import { join, resolve } from 'node:path'
-import { Part } from '../harness/test-process.ts'
+import { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import type { JournalCost } from './journaled.ts'
 import { median } from './table.ts'
@@ -37,7 +37,13 @@ export async function journalTable(bench: Bench): Promise<void> {
 }
 
 async function costOf(directory: string): Promise<JournalCost> {
-  const part = new Part([process.execPath, ...process.execArgv, '--expose-gc', JOURNALED, directory])
+  const part = new TestProcess([
+    process.execPath,
+    ...process.execArgv,
+    '--expose-gc',
+    JOURNALED,
+    directory,
+  ])
   const code = await part.exited
   const line = part.output.split('\n').find(text => text.startsWith('{'))
   if (code !== 0 || line === undefined)

@@ -9,7 +9,7 @@ import { mkdirSync } from 'node:fs'
 import { cpus, loadavg, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { part } from '../harness/test-process.ts'
+import { programPath } from '../harness/programs.ts'
 import { actsTable } from './acts.ts'
 import type { Table } from './bench.ts'
 import { containersTable } from './containers.ts'
@@ -102,7 +102,7 @@ function optionsOf(
 }
 
 function version(command: string, ...argv: string[]): string {
-  return execFileSync(part(command), argv, { encoding: 'utf8' }).split('\n')[0] ?? ''
+  return execFileSync(programPath(command), argv, { encoding: 'utf8' }).split('\n')[0] ?? ''
 }
 
 async function measure(directory: string, { tables, each }: Options): Promise<void> {

@@ -65,7 +65,7 @@ async function answeredPerSecond(
   make: AgentKind,
 ): Promise<number> {
   const host = hosts[make]
-  const pid = ring.agents.get(`n${host}`)?.part.child.pid as number
+  const pid = ring.agents.get(`n${host}`)?.process.child.pid as number
   const socket = createSocket('udp4').bind(0, ring.ip(100))
   await once(socket, 'listening')
   const beforeMs = processorMs(pid)

@@ -3,7 +3,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { type Browser, startBrowser, WIDE } from '../harness/browser.ts'
-import { eventually, Part } from '../harness/test-process.ts'
+import { TestProcess } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 import type { Bench } from './bench.ts'
 import { Chain } from './chain.ts'
@@ -40,7 +41,7 @@ export async function pageTable(bench: Bench): Promise<void> {
   )
   const script = join(directory, 'pause.lua')
   writeFileSync(script, 'function delay() return 50 end')
-  const load = new Part(['wrk', '-t1', `-c${CONNECTIONS}`, '-d5m', '-s', script, chain.site])
+  const load = new TestProcess(['wrk', '-t1', `-c${CONNECTIONS}`, '-d5m', '-s', script, chain.site])
   await using browser = await startBrowser()
   const agentPid = chain.balancer.child.pid as number
 

@@ -11,7 +11,7 @@ import {
 } from '../../src/haproxy/index.ts'
 import type { WantedServer } from '../../src/pool/index.ts'
 import { spawnSupervise } from '../../test/support/index.ts'
-import { eventually } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 import { settingsOf } from '../../test/support/balancer-settings.ts'
 
 /** Servers that are added, drained and removed. */

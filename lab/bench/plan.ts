@@ -3,7 +3,7 @@
  * no peer to set beside it.
  */
 import { join, resolve } from 'node:path'
-import { Part } from '../harness/test-process.ts'
+import { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { MANY } from './plan-pool.ts'
 import type { ChangesCost, ManyCost } from './planned.ts'
@@ -72,7 +72,7 @@ function quantile(values: readonly number[], share: number): number {
 
 async function costOf(bench: Bench, ...what: string[]): Promise<unknown> {
   const directory = join(bench.directory, what.join('-'))
-  const part = new Part([process.execPath, ...process.execArgv, PLANNED, directory, ...what])
+  const part = new TestProcess([process.execPath, ...process.execArgv, PLANNED, directory, ...what])
   const code = await part.exited
   const found = part.output.split('\n').find(text => text.startsWith('{'))
   if (code !== 0 || found === undefined)

@@ -1,6 +1,6 @@
 /** Processes that nobody here is the parent of: HAProxy outlives its agent, and by hand runs as a daemon. */
 import { readdirSync, readFileSync } from 'node:fs'
-import { eventually } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 
 /**
  * Kills all processes whose command line has a word with all of these texts, and waits for their end. Sees those of the

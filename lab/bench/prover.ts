@@ -1,6 +1,7 @@
 /** How much `muster prove` can send before it is late itself: the rate grows until it says so. There is no peer to set beside it. */
 import { resolve } from 'node:path'
-import { eventually, Part } from '../harness/test-process.ts'
+import { TestProcess } from '../harness/test-process.ts'
+import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import type { ProverCost } from './proved.ts'
 
@@ -14,7 +15,7 @@ const SENT_MIN = 0.98
 const SECONDS = 4
 
 export async function proverTable(bench: Bench): Promise<void> {
-  const site = new Part([process.execPath, ECHO], { HOST })
+  const site = new TestProcess([process.execPath, ECHO], { HOST })
   const url = `http://${HOST}:3000/`
   try {
     await eventually(() => fetch(url).then(answer => answer.ok), Boolean)
@@ -49,7 +50,7 @@ function print(rate: number, { sent, lagP99Ms, requestUs }: ProverCost, isOnTime
 }
 
 async function costOf(url: string, rate: number): Promise<ProverCost> {
-  const part = new Part([process.execPath, ...process.execArgv, PROVED, url, String(rate)])
+  const part = new TestProcess([process.execPath, ...process.execArgv, PROVED, url, String(rate)])
   const code = await part.exited
   const line = part.output.split('\n').find(text => text.startsWith('{'))
   if (code !== 0 || line === undefined)

@@ -1,7 +1,7 @@
 /** Measures an agent's RPC: calls per second on one connection and on eight, and the cost of each. */
 import type { RpcClient } from '../../src/serf/index.ts'
 import { connectRpc } from '../../src/serf/index.ts'
-import type { Part } from '../harness/test-process.ts'
+import type { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { processorMs } from './processor.ts'
 import { Ring } from '../harness/members.ts'
@@ -59,7 +59,7 @@ function print(name: string, ours: readonly Rate[], theirs: readonly Rate[]): vo
 }
 
 /** The same number of calls, one after another on each connection. */
-async function rateOf(call: Call, connections: number, ip: string, agent: Part): Promise<Rate> {
+async function rateOf(call: Call, connections: number, ip: string, agent: TestProcess): Promise<Rate> {
   const pid = agent.child.pid as number
   const clients = await Promise.all(
     Array.from({ length: connections }, () => connectRpc({ ip, port: 7373 }, { timeoutMs: 5_000 })),

@@ -1,6 +1,6 @@
 /** How fast simulated clusters run, how large they may be, and whether they grow in a week. There is no peer to set beside them. */
 import { resolve } from 'node:path'
-import { Part } from '../harness/test-process.ts'
+import { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import type { SimulationCost, SimulationPlan } from './simulated.ts'
 
@@ -71,7 +71,7 @@ async function costsOf(plan: SimulationPlan): Promise<SimulationCost[]> {
     `--max-old-space-size=${HEAP_MIB}`,
     '--max-semi-space-size=64',
   ]
-  const part = new Part([process.execPath, ...flags, SIMULATED, JSON.stringify(plan)])
+  const part = new TestProcess([process.execPath, ...flags, SIMULATED, JSON.stringify(plan)])
   const code = await part.exited
   if (code !== 0)
     throw new Error(`the simulation of ${plan.members} ended with ${code}: ${part.output.slice(-500)}`)

@@ -108,7 +108,7 @@ async function followsStop(
 }
 
 async function ended(server: DemoServer, signal: AbortSignal): Promise<void> {
-  await Promise.race([server.agent.part.exited, aborted(signal)])
+  await Promise.race([server.agent.process.exited, aborted(signal)])
 }
 
 function aborted(signal: AbortSignal): Promise<never> {

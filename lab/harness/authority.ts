@@ -5,8 +5,9 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer, get, request, type Server } from 'node:https'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { eventually, part } from './test-process.ts'
+import { programPath } from './programs.ts'
 import type { Tier } from './tier.ts'
+import { eventually } from './wait.ts'
 
 const HOST = 200
 const PORTS = { proxy: 14_443, pebble: 14_000, management: 15_000, dns: 53, records: 8055 }
@@ -99,7 +100,13 @@ export class TestAuthority implements AsyncDisposable {
     }
     writeFileSync(this.#path('pebble.json'), JSON.stringify({ pebble }))
     tier.run('dns', [
-      ...[part('pebble-challtestsrv'), '-dns01', at(PORTS.dns), '-management', at(PORTS.records)],
+      ...[
+        programPath('pebble-challtestsrv'),
+        '-dns01',
+        at(PORTS.dns),
+        '-management',
+        at(PORTS.records),
+      ],
       ...['-http01=', '-https01=', '-tlsalpn01=', '-defaultIPv4=', '-defaultIPv6='],
     ])
     // As by default, pebble refuses 5 % of all nonces, and forgets half of all authorizations.
@@ -110,7 +117,7 @@ export class TestAuthority implements AsyncDisposable {
     }
     tier.run(
       'pebble',
-      [part('pebble'), '-config', this.#path('pebble.json'), '-dnsserver', at(PORTS.dns)],
+      [programPath('pebble'), '-config', this.#path('pebble.json'), '-dnsserver', at(PORTS.dns)],
       env,
     )
     const tls = { cert: readFileSync(certificate), key: readFileSync(privateKey) }

@@ -1,7 +1,8 @@
 /** Debian's Chromium, for tests and pictures of the dashboard. */
 import axe from 'axe-core'
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
-import { BROKEN_MS, part } from './test-process.ts'
+import { programPath } from './programs.ts'
+import { BROKEN_MS } from './wait.ts'
 
 export type { Browser, Page }
 
@@ -11,7 +12,7 @@ export const PHONE = { viewport: { width: 375, height: 740 }, hasTouch: true }
 /** Starts Chromium. That takes seconds, so one browser serves all tests of a file. `close()` ends it. */
 export function startBrowser(): Promise<Browser> {
   return chromium.launch({
-    executablePath: part('chromium'),
+    executablePath: programPath('chromium'),
     args: ['--disable-gpu', '--disable-lcd-text'],
     timeout: BROKEN_MS,
   })

@@ -15,10 +15,11 @@ import { type Clock, identify, type ProcessIdentity, signalProcess } from '../..
 import { get } from './get.ts'
 import { carefulTemplate, handWrittenTemplate } from './demo-templates.ts'
 import { MARK, sweep } from './leftovers.ts'
-import { type Part, part } from './test-process.ts'
+import { programPath, WEBAPP } from './programs.ts'
+import type { TestProcess } from './test-process.ts'
 import { canListen } from './ports.ts'
 import { untilGone } from './processes.ts'
-import { type Ports, Tier, type TierAgent, WEBAPP } from './tier.ts'
+import { type Ports, Tier, type TierAgent } from './tier.ts'
 
 export interface DemoConfig {
   readonly directory: string
@@ -43,9 +44,9 @@ export interface DemoServer {
   readonly port: number
   agent: TierAgent
   /** The web server, if no agent supervises it. */
-  readonly plain: Part | undefined
+  readonly plain: TestProcess | undefined
   /** The Serf agent of the host, if the engine is `serf`. */
-  readonly gossiper: Part | undefined
+  readonly gossiper: TestProcess | undefined
 }
 
 const HOST_LAST = 250
@@ -98,7 +99,7 @@ export class DemoTier extends Tier {
     command: readonly string[],
     env: Record<string, string> = {},
     host = 1,
-  ): Part {
+  ): TestProcess {
     return super.run(name, command, env, host, this.#logOf(name))
   }
 
@@ -256,19 +257,19 @@ export class DemoTier extends Tier {
    */
   async handOver(agent: TierAgent): Promise<void> {
     await apiRequest(agent.socket, 'POST /v1/handover')
-    await agent.part.exited
+    await agent.process.exited
   }
 
   /** Kills a server's agent with SIGKILL. Its web server keeps running. */
   async killAgent(server: DemoServer): Promise<void> {
-    signalProcess(server.agent.part.identity, 'SIGKILL')
-    await untilGone(this.#clock, [server.agent.part.identity])
+    signalProcess(server.agent.process.identity, 'SIGKILL')
+    await untilGone(this.#clock, [server.agent.process.identity])
   }
 
   /** Freezes a server and its agent with SIGSTOP. @returns a function that lets them continue */
   async freeze(server: DemoServer): Promise<() => void> {
     const web = await this.webOf(server)
-    const all = [web, server.agent.part.identity].filter(identity => identity !== undefined)
+    const all = [web, server.agent.process.identity].filter(identity => identity !== undefined)
     for (const identity of all) signalProcess(identity, 'SIGSTOP')
     return () => {
       for (const identity of all) signalProcess(identity, 'SIGCONT')
@@ -281,8 +282,8 @@ export class DemoTier extends Tier {
    */
   async stopServer(server: DemoServer): Promise<void> {
     this.#forget(server)
-    signalProcess(server.agent.part.identity, 'SIGTERM')
-    await server.agent.part.exited
+    signalProcess(server.agent.process.identity, 'SIGTERM')
+    await server.agent.process.exited
     if (server.gossiper === undefined) return
     signalProcess(server.gossiper.identity, 'SIGINT') // Serf leaves on SIGINT, and not on SIGTERM
     await server.gossiper.exited
@@ -307,7 +308,7 @@ export class DemoTier extends Tier {
   async killServer(server: DemoServer): Promise<void> {
     const web = await this.webOf(server)
     this.#forget(server)
-    const all = [server.agent.part.identity, server.gossiper?.identity, web].filter(
+    const all = [server.agent.process.identity, server.gossiper?.identity, web].filter(
       identity => identity !== undefined,
     )
     for (const identity of all) signalProcess(identity, 'SIGKILL')
@@ -316,8 +317,8 @@ export class DemoTier extends Tier {
 
   /** Kills the balancer's agent with SIGKILL. HAProxy keeps running. */
   async killBalancerAgent(): Promise<void> {
-    signalProcess(this.balancerAgent.part.identity, 'SIGKILL')
-    await untilGone(this.#clock, [this.balancerAgent.part.identity])
+    signalProcess(this.balancerAgent.process.identity, 'SIGKILL')
+    await untilGone(this.#clock, [this.balancerAgent.process.identity])
   }
 
   /** The web process of a server. Undefined while there is none. */
@@ -392,16 +393,16 @@ export class DemoTier extends Tier {
     return { rpc: false, join: host === 1 ? [] : [this.gossip(1)] }
   }
 
-  #startSerf(name: string, host: number): Part {
+  #startSerf(name: string, host: number): TestProcess {
     const rpc = `${this.ip(host)}:${this.ports.rpc}`
     const joined = host === 1 ? [] : [`-retry-join=${this.gossip(1)}`, '-retry-interval=1s']
     const flags = [`-node=${name}`, `-bind=${this.gossip(host)}`, `-rpc-addr=${rpc}`, ...joined]
-    return this.run(`${name}-serf`, [part('serf'), 'agent', ...flags], {}, host)
+    return this.run(`${name}-serf`, [programPath('serf'), 'agent', ...flags], {}, host)
   }
 
   /** Changes an agent's configuration file, and tells the agent. */
   #rewrite(
-    { directory, part: { identity } }: TierAgent,
+    { directory, process: { identity } }: TierAgent,
     change: (config: WrittenConfig) => void,
   ): void {
     const file = join(directory, 'muster.yaml')

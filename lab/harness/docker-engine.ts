@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { eventually } from './test-process.ts'
+import { eventually } from './wait.ts'
 
 /** An image with Debian's `busybox-static`: a shell, `httpd` and `nc`. */
 export const IMAGE = 'muster-test'

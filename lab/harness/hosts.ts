@@ -20,7 +20,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { freshNumber, type TierHosts, Namespace } from './namespaces.ts'
-import { part } from './test-process.ts'
+import { programPath } from './programs.ts'
 
 const run = promisify(execFile)
 const GOSSIP_PORT = 7946
@@ -70,7 +70,7 @@ export class Hosts implements TierHosts {
   }
 
   enter(host: number): readonly string[] {
-    return [...this.#namespace.enter, part('nsenter'), `--net=${this.#netOf(host)}`, '--']
+    return [...this.#namespace.enter, programPath('nsenter'), `--net=${this.#netOf(host)}`, '--']
   }
 
   /** Runs a command on a host. @returns its output */
@@ -107,7 +107,7 @@ export class Hosts implements TierHosts {
     await this.#namespace[Symbol.asyncDispose]()
     // The network and its cable end with the last process, unless open connections keep them for
     // a while.
-    await run(part('ip'), ['link', 'del', this.clientCable]).catch(() => undefined)
+    await run(programPath('ip'), ['link', 'del', this.clientCable]).catch(() => undefined)
     rmSync(this.#directory, { recursive: true, force: true })
   }
 
@@ -120,13 +120,13 @@ export class Hosts implements TierHosts {
       ...hosts.map(host => this.#withinHost(host, this.#insideLines(host, hosts))),
     ])
     const pair = ['type', 'veth', 'peer', 'name', 'client', 'netns', String(this.#namespace.pid)]
-    await run(part('ip'), ['link', 'add', this.clientCable, ...pair])
+    await run(programPath('ip'), ['link', 'add', this.clientCable, ...pair])
     await this.#onBridge([
       `ip link set client netns ${this.#netOf(1)}`,
       this.#withinHost(1, [`ip addr add ${this.siteIp}/30 dev client`, 'ip link set client up']),
     ])
-    await run(part('ip'), ['addr', 'add', `10.78.${this.#n}.2/30`, 'dev', this.clientCable])
-    await run(part('ip'), ['link', 'set', this.clientCable, 'up'])
+    await run(programPath('ip'), ['addr', 'add', `10.78.${this.#n}.2/30`, 'dev', this.clientCable])
+    await run(programPath('ip'), ['link', 'set', this.clientCable, 'up'])
   }
 
   /**

@@ -2,16 +2,17 @@
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { formatAddress } from '../../src/base/index.ts'
 import { rpcSocketOf } from '../../src/api/index.ts'
 import { connectRpc, type RpcClient } from '../../src/serf/index.ts'
 import { freshNet } from './namespaces.ts'
-import { eventually, Part, part } from './test-process.ts'
+import { MUSTER, programPath } from './programs.ts'
+import { TestProcess } from './test-process.ts'
+import { eventually } from './wait.ts'
 
 const run = promisify(execFile)
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const GOSSIP_PORT = 7946
 const RPC_PORT = 7373
 /** The number of agents that start at the same time. More would need too much processor time. */
@@ -28,7 +29,7 @@ export interface RingAgent {
   readonly rpc: string
   /** The socket of Muster's API. If it is given, the agent need not listen on `rpc`. */
   readonly socket?: string
-  readonly part: Part
+  readonly process: TestProcess
 }
 
 /** The numbers of members that an agent sees as alive, failed and left. */
@@ -48,7 +49,7 @@ export class Ring implements AsyncDisposable {
   readonly #net = freshNet()
   readonly #flags: readonly string[]
   readonly #node: string
-  readonly #parts: Part[] = []
+  readonly #parts: TestProcess[] = []
   readonly #clients = new Map<number, RpcClient>()
 
   /**
@@ -74,13 +75,13 @@ export class Ring implements AsyncDisposable {
    */
   launch(kind: AgentKind, name: string, host: number, given: readonly string[] = []): RingAgent {
     const rpc = `${this.ip(host)}:${RPC_PORT}`
-    const program = kind === 'serf' ? [part('serf')] : [this.#node, MUSTER]
+    const program = kind === 'serf' ? [programPath('serf')] : [this.#node, MUSTER]
     const own = ['agent', `-node=${name}`, `-bind=${this.addressOf(host)}`, `-rpc-addr=${rpc}`]
     const flags = [...this.#flags, ...(kind === 'serf' ? joiningPatiently(given) : given)]
     const files = join(this.directory, `${name}.${host}`)
     const env = { MUSTER_STATE_DIR: `${files}/s`, MUSTER_RUN_DIR: `${files}/r` }
     const started = this.run([...program, ...own, ...flags], env)
-    const agent = { kind, name, rpc, address: this.addressOf(host), part: started }
+    const agent = { kind, name, rpc, address: this.addressOf(host), process: started }
     this.agents.set(name, agent)
     return agent
   }
@@ -101,8 +102,8 @@ export class Ring implements AsyncDisposable {
   }
 
   /** Starts agents `n1`, `n2` … that join host 1, and waits until they answer. */
-  async startAll(kind: AgentKind, hosts: readonly number[]): Promise<Part[]> {
-    const started: Part[] = []
+  async startAll(kind: AgentKind, hosts: readonly number[]): Promise<TestProcess[]> {
+    const started: TestProcess[] = []
     // The first host starts alone, so that the others find it.
     for (let i = 0, size = 1; i < hosts.length; i += size, size = BATCH) {
       const batch = hosts.slice(i, i + size)
@@ -110,15 +111,15 @@ export class Ring implements AsyncDisposable {
         '-tag=role=backend',
         ...(host === 1 ? [] : [`-join=${this.addressOf(1)}`]),
       ]
-      started.push(...batch.map(host => this.launch(kind, `n${host}`, host, flags(host)).part))
+      started.push(...batch.map(host => this.launch(kind, `n${host}`, host, flags(host)).process))
       await Promise.all(batch.map(host => this.client(host)))
     }
     return started
   }
 
   /** Starts any other program, which ends with the cluster. */
-  run(command: readonly string[], env: Record<string, string> = {}): Part {
-    const started = new Part(command, env)
+  run(command: readonly string[], env: Record<string, string> = {}): TestProcess {
+    const started = new TestProcess(command, env)
     this.#parts.push(started)
     return started
   }
@@ -239,7 +240,8 @@ async function askForMembers({ rpc, socket }: RingAgent): Promise<MemberRow[]> {
 
 async function runMembers({ rpc }: RingAgent, by: AgentKind): Promise<MemberRow[]> {
   const ask = ['members', '-format=json', `-rpc-addr=${rpc}`]
-  const [command, ...argv] = by === 'serf' ? [part('serf'), ...ask] : [process.execPath, MUSTER, ...ask]
+  const [command, ...argv] =
+    by === 'serf' ? [programPath('serf'), ...ask] : [process.execPath, MUSTER, ...ask]
   const { stdout } = await run(command as string, argv, { timeout: 60_000 })
   return (JSON.parse(stdout) as { members: MemberRow[] | null }).members ?? []
 }
@@ -251,8 +253,12 @@ export async function serf(agent: RingAgent, ...argv: string[]): Promise<string>
     return (await run(process.execPath, [MUSTER, 'serf', ...argv], { env, timeout: 60_000 })).stdout
   }
   const [command, ...rest] = argv
-  const { stdout } = await run(part('serf'), [command as string, `-rpc-addr=${agent.rpc}`, ...rest], {
-    timeout: 60_000,
-  })
+  const { stdout } = await run(
+    programPath('serf'),
+    [command as string, `-rpc-addr=${agent.rpc}`, ...rest],
+    {
+      timeout: 60_000,
+    },
+  )
   return stdout
 }

@@ -2,7 +2,7 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { promisify } from 'node:util'
-import { part } from './test-process.ts'
+import { programPath } from './programs.ts'
 
 const run = promisify(execFile)
 /**
@@ -59,7 +59,7 @@ export class Namespace implements AsyncDisposable {
       ...(ownNetwork ? ['-n'] : []),
       ...(isRoot ? [] : ['-Ur']),
     ]
-    this.#init = spawn(part('unshare'), [...flags, 'sh', '-c', INIT], {
+    this.#init = spawn(programPath('unshare'), [...flags, 'sh', '-c', INIT], {
       stdio: ['pipe', 'pipe', 'inherit'],
     })
     const spaces = `/proc/${this.pid}/ns`
@@ -68,8 +68,8 @@ export class Namespace implements AsyncDisposable {
     const others = [`--pid=${spaces}/pid_for_children`, `--mount=${spaces}/mnt`]
     // nsenter starts the command as its child. Without setpriv, the command would outlive a
     // killed nsenter.
-    const child = [part('setpriv'), '--pdeathsig', 'KILL', '--']
-    this.enter = [part('nsenter'), ...user, ...others, ...net, '--', ...child]
+    const child = [programPath('setpriv'), '--pdeathsig', 'KILL', '--']
+    this.enter = [programPath('nsenter'), ...user, ...others, ...net, '--', ...child]
   }
 
   /** @param ownNetwork adds a network namespace, which is empty */

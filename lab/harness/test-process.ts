@@ -1,65 +1,14 @@
 /** Real programs as processes of a test or benchmark. */
 import { type ChildProcess, spawn } from 'node:child_process'
-import { closeSync, existsSync, openSync, readFileSync, statSync } from 'node:fs'
-import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { closeSync, openSync, readFileSync, statSync } from 'node:fs'
 import { identify, type ProcessIdentity } from '../../src/base/index.ts'
+import { programPath } from './programs.ts'
 
 /** Without a log file, this many characters of output are kept. */
 const OUTPUT_MAX = 100_000
 
-/** Time limit for waiting. Only a broken program needs longer, even on a busy machine. */
-export const BROKEN_MS = 120_000
-
-/** The path of a program of a Debian package. @throws with the package to install */
-export function part(name: string): string {
-  const found = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
-    .map(dir => join(dir, name))
-    .find(existsSync)
-  if (found === undefined)
-    throw new Error(`${name} is missing: apt-get install ${name} (scripts/packages.txt has the list)`)
-  return found
-}
-
-/**
- * Repeats `ask` until its answer is good.
- * @param pauseMs between two questions. Default: 100 to 500 ms, longer after a slow answer. Give it
- * if the test checks every answer
- * @throws after `withinMs`, with the last answer
- */
-export async function eventually<T>(
-  ask: () => Promise<T> | T,
-  isGood: (answer: T) => boolean,
-  pauseMs?: number,
-  withinMs = BROKEN_MS,
-): Promise<T> {
-  const deadlineMs = performance.now() + withinMs
-  for (;;) {
-    const askedAtMs = performance.now()
-    const answer = await Promise.resolve()
-      .then(ask)
-      .catch((error: Error) => error)
-    if (!(answer instanceof Error) && isGood(answer)) return answer
-    if (performance.now() > deadlineMs)
-      throw new Error(`not within ${withinMs} ms; the last answer was ${inspect(answer)}`)
-    await pause(pauseMs ?? pauseAfter(performance.now() - askedAtMs))
-  }
-}
-
-/**
- * One status costs an agent 10 to 20 ms of processor time. On a busy machine, ten questions a
- * second would take that time from the work that the test waits for.
- */
-function pauseAfter(answerMs: number): number {
-  return Math.min(Math.max(100, 10 * answerMs), 500)
-}
-
-function inspect(answer: unknown): string {
-  return answer instanceof Error ? answer.message : JSON.stringify(answer, null, 1)
-}
-
 /** One process. It ends with the process that started it, even if that one is killed. */
-export class Part {
+export class TestProcess {
   readonly child: ChildProcess
   /** The program's process. In a namespace, it is the process that entered the namespace. */
   readonly identity: ProcessIdentity
@@ -80,7 +29,7 @@ export class Part {
     const file = log === undefined ? undefined : openSync(log, 'a', 0o600)
     this.#log = log === undefined ? undefined : { path: log, from: statSync(log).size }
     const output = file ?? 'pipe'
-    this.child = spawn(part('setpriv'), ['--pdeathsig', 'KILL', ...command], {
+    this.child = spawn(programPath('setpriv'), ['--pdeathsig', 'KILL', ...command], {
       env: { ...plainEnvironment(), ...env },
       stdio: ['ignore', output, output],
     })

@@ -13,7 +13,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type AgentStatus, apiRequest, type ServerReport } from '../../src/api/index.ts'
 import { systemClock, systemRandom } from '../../src/base/index.ts'
@@ -21,14 +21,12 @@ import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/i
 import { classicTemplate } from './classic-template.ts'
 import { type TierHosts, Loopback } from './namespaces.ts'
 import { get } from './get.ts'
-import { eventually, Part, part } from './test-process.ts'
+import { MUSTER, PLAIN_WEBAPP, programPath, WEBAPP } from './programs.ts'
+import { TestProcess } from './test-process.ts'
 import type { RingAgent } from './members.ts'
+import { eventually } from './wait.ts'
 
 const run = promisify(execFile)
-const ROOT = resolve(import.meta.dirname, '../..')
-const MUSTER = join(ROOT, 'bin/muster')
-export const WEBAPP = join(ROOT, 'dist/webapp.js')
-const PLAIN_WEBAPP = join(ROOT, 'lab/harness/plain-webapp.mjs')
 /**
  * A shell script that writes its pid in the namespace to a file, and then replaces itself with
  * the command.
@@ -70,7 +68,7 @@ export class Tier implements AsyncDisposable {
   /** The application of the next servers. */
   webapp = WEBAPP
   readonly #hosts: TierHosts
-  readonly #parts: Part[] = []
+  readonly #parts: TestProcess[] = []
 
   protected constructor(
     hosts: TierHosts,
@@ -114,10 +112,10 @@ export class Tier implements AsyncDisposable {
     env: Record<string, string> = {},
     host = 1,
     log?: string,
-  ): Part {
+  ): TestProcess {
     rmSync(this.#pidFile(name), { force: true })
     const entered = [...this.#hosts.enter(host), 'sh', '-c', WITH_PID, this.#pidFile(name), ...command]
-    const started = new Part(entered, { ...this.#hosts.env, ...env }, log)
+    const started = new TestProcess(entered, { ...this.#hosts.env, ...env }, log)
     this.#parts.push(started)
     return started
   }
@@ -148,7 +146,7 @@ export class Tier implements AsyncDisposable {
   }
 
   /** Starts the sample web application on a host, without an agent. */
-  web(name: string, host: number): Part {
+  web(name: string, host: number): TestProcess {
     return this.run(`${name}-web`, [process.execPath, this.webapp], this.webEnv(name, host), host)
   }
 
@@ -162,12 +160,12 @@ export class Tier implements AsyncDisposable {
     const rpc = `${this.ip(host)}:${this.ports.rpc}`
     const argv = ['agent', `-node=${name}`, `-bind=${this.gossip(host)}`, `-rpc-addr=${rpc}`, ...flags]
     const agent = { kind: 'serf' as const, name, rpc, address: this.gossip(host) }
-    const started = this.run(name, [part('serf'), ...argv], env, host)
+    const started = this.run(name, [programPath('serf'), ...argv], env, host)
     await eventually(
       () => started.output,
       output => output.includes('Serf agent running!'),
     )
-    return { ...agent, part: started }
+    return { ...agent, process: started }
   }
 
   /**
@@ -222,7 +220,7 @@ export class Tier implements AsyncDisposable {
         rpc: `${this.ip(host)}:${this.ports.rpc}`,
         address: this.gossip(host),
       },
-      ...{ directory, socket, part: this.run(name, command, env, host) },
+      ...{ directory, socket, process: this.run(name, command, env, host) },
       status: () => apiRequest(socket, 'GET /v1/status'),
     }
   }
@@ -330,7 +328,7 @@ export async function untilReady(balancer: TierAgent, names: readonly string[]):
   )
   await wait.catch(async (failure: Error) => {
     const pool = JSON.stringify(await poolOf(balancer))
-    throw new Error(`${failure.message}\nthe pool: ${pool}\n${balancer.part.output.slice(-8_000)}`)
+    throw new Error(`${failure.message}\nthe pool: ${pool}\n${balancer.process.output.slice(-8_000)}`)
   })
 }
 

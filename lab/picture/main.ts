@@ -3,8 +3,9 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { openPage, startBrowser } from '../harness/browser.ts'
-import { eventually, part } from '../harness/test-process.ts'
-import { loadOn, PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../harness/tier.ts'
+import { programPath, WEBAPP } from '../harness/programs.ts'
+import { loadOn, PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 /** The lines of the figures show this much traffic before the crash, and a third of it after it. */
 const CALM_MS = 120_000
@@ -14,7 +15,7 @@ const APPLICATION = `test -e "$0" && exec "$1" -e "net.connect(5432, '127.0.0.1'
 /** Logs of other hosts need a key. */
 const RING = { encrypt: 'c2l4dGVlbiBieXRlIGtleQ==' }
 
-const shrinker = part('pngquant')
+const shrinker = programPath('pngquant')
 await using browser = await startBrowser() // first, or its start would show in the answer times
 await using tier = await Tier.open()
 const balancer = tier.balancer(

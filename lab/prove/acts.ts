@@ -91,7 +91,7 @@ export const ACTS = {
       const generation = ++world.counts.generation
       world.counts.templateChanges++
       world.tier.writeTemplate(generation)
-      signalProcess(world.tier.balancerAgent.part.identity, 'SIGHUP')
+      signalProcess(world.tier.balancerAgent.process.identity, 'SIGHUP')
       await until(world, signal, async () => (await generationOf(world)) === String(generation))
     }),
   configuration: world =>
@@ -110,7 +110,7 @@ export const ACTS = {
       const refusals = () => world.tier.lastLinesOf('balancer', 10_000).split('failed to reload').length
       const before = refusals()
       world.tier.writeTemplate(world.counts.generation, '{{#if broken')
-      signalProcess(world.tier.balancerAgent.part.identity, 'SIGHUP')
+      signalProcess(world.tier.balancerAgent.process.identity, 'SIGHUP')
       await until(world, signal, () => Promise.resolve(refusals() > before))
       world.tier.writeTemplate(world.counts.generation)
     }),

@@ -3,9 +3,10 @@ import { randomBytes } from 'node:crypto'
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Hosts } from '../harness/hosts.ts'
-import { eventually, part } from '../harness/test-process.ts'
+import { programPath } from '../harness/programs.ts'
 import { type MemberRow } from '../harness/members.ts'
 import { Tier } from '../harness/tier.ts'
+import { eventually } from '../harness/wait.ts'
 
 export type Make = 'serf' | 'muster'
 /** The condition of a host, as whoever caused it knows. */
@@ -100,7 +101,7 @@ export class SoakRing implements AsyncDisposable {
   async ask(host: Host, ...argv: string[]): Promise<string> {
     const [command = '', ...rest] = argv
     const address = `-rpc-addr=${this.#tier.ip(host.number)}:7373`
-    return await this.network.exec(host.number, part('serf'), command, address, ...rest)
+    return await this.network.exec(host.number, programPath('serf'), command, address, ...rest)
   }
 
   async members(host: Host): Promise<MemberRow[]> {

@@ -1,10 +1,9 @@
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+import { MUSTER } from '../../lab/harness/programs.ts'
 
 test('muster up reads muster.yaml of the current directory', async () => {
   const cwd = mkdtempSync(join(tmpdir(), 'up-'))

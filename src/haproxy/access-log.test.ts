@@ -3,7 +3,8 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, get, rig, until, web } from '../../test/support/drivers/haproxy-rig.ts'
+import { endAll, endings, get, rig, web } from '../../test/support/drivers/haproxy-rig.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

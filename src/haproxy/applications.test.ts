@@ -5,7 +5,7 @@ import { request } from 'node:http'
 import { connect, createServer } from 'node:http2'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, freshPort, until } from '../../test/support/drivers/haproxy-rig.ts'
+import { endAll, endings, freshPort } from '../../test/support/drivers/haproxy-rig.ts'
 import {
   curl,
   serversWith,
@@ -13,6 +13,7 @@ import {
   STATUS,
   temporaryDirectory,
 } from '../../test/support/drivers/site.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

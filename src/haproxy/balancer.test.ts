@@ -10,8 +10,9 @@ import type { FrontendSettings } from './config/schema.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import type { WantedServer } from '../pool/index.ts'
 import { startBalancer } from './start.ts'
-import { endAll, endings, freshPort, get, rig, until, web } from '../../test/support/index.ts'
+import { endAll, endings, freshPort, get, rig, web } from '../../test/support/index.ts'
 import { frontendsOf, poolsOf } from '../../test/support/balancer-settings.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -1,7 +1,8 @@
 /** The user's own lines for HAProxy, `balancer.extra`. */
 import { readFile } from 'node:fs/promises'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, get, rig, until, web } from '../../test/support/index.ts'
+import { endAll, get, rig, web } from '../../test/support/index.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

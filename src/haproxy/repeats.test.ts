@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, freshPort, get, until } from '../../test/support/drivers/haproxy-rig.ts'
+import { endAll, endings, freshPort, get } from '../../test/support/drivers/haproxy-rig.ts'
 import {
   curl,
   serversWith,
@@ -13,6 +13,7 @@ import {
   STATUS,
   temporaryDirectory,
 } from '../../test/support/drivers/site.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -4,8 +4,9 @@ import { request } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'
 import { connect, type Socket } from 'node:net'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, freshPort, until } from '../../test/support/drivers/haproxy-rig.ts'
+import { endAll, endings, freshPort } from '../../test/support/drivers/haproxy-rig.ts'
 import { curl, serversWith, SITE_IP, siteWith, STATUS } from '../../test/support/drivers/site.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -5,13 +5,14 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, get, rig, until, web } from '../../test/support/index.ts'
+import { endAll, endings, get, rig, web } from '../../test/support/index.ts'
 import { preview } from '../../test/support/preview.ts'
 import { systemClock } from '../base/index.ts'
 import { type BalancerConfig, chrootOf, doorPath, socketPaths } from './config/config.ts'
 import { linkSyslog, makeDirectories } from './drivers/files.ts'
 import { findHaproxy, findMaster, findWorkerUser, showProcesses } from './drivers/haproxy-process.ts'
 import { haproxySpec } from './start.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -5,8 +5,9 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { get } from '../../lab/harness/get.ts'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { programPath } from '../../lab/harness/programs.ts'
 import { loadOn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const EXAMPLES = join(import.meta.dirname, '../../examples/prometheus')
 const example = (name: string) => readFileSync(join(EXAMPLES, name), 'utf8')
@@ -15,7 +16,7 @@ const example = (name: string) => readFileSync(join(EXAMPLES, name), 'utf8')
 function balancerOf(tier: Tier) {
   const pem = join(tier.directory, 'site.pem')
   const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=site'
-  execFileSync(part('openssl'), [...request.split(' '), '-keyout', pem, '-out', pem], {
+  execFileSync(programPath('openssl'), [...request.split(' '), '-keyout', pem, '-out', pem], {
     stdio: 'ignore',
   })
   const tls = { bind: `${tier.ip(1)}:8443`, certificates: pem }
@@ -29,7 +30,7 @@ async function startPrometheus(tier: Tier, key: string) {
   const file = join(folder, 'prometheus.yml')
   cpSync(EXAMPLES, folder, { recursive: true })
   writeFileSync(join(folder, 'lb-1.key'), `${key}\n`)
-  await tier.exec(part('promtool'), 'check', 'config', file) // also checks the rules
+  await tier.exec(programPath('promtool'), 'check', 'config', file) // also checks the rules
   writeFileSync(file, example('prometheus.yml').replace('10.0.0.1', tier.ip(1)).replaceAll('15s', '2s'))
   const address = `${tier.ip(9)}:9090`
   const flags = [
@@ -37,7 +38,7 @@ async function startPrometheus(tier: Tier, key: string) {
     `--storage.tsdb.path=${folder}/data`,
     `--web.listen-address=${address}`,
   ]
-  tier.run('prometheus', [part('prometheus'), ...flags])
+  tier.run('prometheus', [programPath('prometheus'), ...flags])
   const query = async (expression: string) => {
     const { body } = await get(`http://${address}/api/v1/query?query=${encodeURIComponent(expression)}`)
     const { data, error } = JSON.parse(body) as {
@@ -90,7 +91,7 @@ test.runIf(process.env['PAGE'])(
     const url = `http://${tier.ip(1)}:7374/metrics`
     expect((await get(url)).status).toBe(401)
     const input = await (await fetch(url, { headers: { authorization: `Bearer ${secret}` } })).text()
-    execFileSync(part('promtool'), ['check', 'metrics'], { input })
+    execFileSync(programPath('promtool'), ['check', 'metrics'], { input })
     await untilAlert('MusterCertificateEnds')
     expect(await query('ALERTS{alertname="MusterUsersAffected"}')).toEqual([])
 

@@ -5,8 +5,9 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { programPath } from '../../lab/harness/programs.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const pageTest = test.runIf(process.env['PAGE'])
 const ESC = '\u001b'
@@ -15,7 +16,7 @@ function openTop(tier: Tier, agent: TierAgent, env: object = {}) {
   const ttyFile = join(tier.directory, 'tty')
   const top = `${process.execPath} ${tier.program} top --socket ${agent.socket}`
   const command = `tty >${ttyFile}; stty cols 100 rows 30; ${top}; echo "status $?"; stty -a`
-  const child = spawn(part('script'), ['-qc', command, '/dev/null'], {
+  const child = spawn(programPath('script'), ['-qc', command, '/dev/null'], {
     env: { ...process.env, TERM: 'xterm', NO_COLOR: '', ...env },
   })
   onTestFinished(() => void child.kill('SIGKILL'))

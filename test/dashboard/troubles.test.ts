@@ -13,9 +13,9 @@ import {
   startBrowser,
   WIDE,
 } from '../../lab/harness/browser.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { sleep, systemClock } from '../../src/base/index.ts'
-import { Ring } from './support/shop.ts'
+import { Shop } from './support/shop.ts'
 import { TROUBLES } from './support/troubles.ts'
 
 const IS_FULL = process.env['PAGE'] !== undefined
@@ -75,14 +75,14 @@ async function checkViews(page: Page, name: string): Promise<void> {
 const troubles = Object.entries(TROUBLES).filter(([name]) => IS_FULL || name === 'crash loop')
 
 test.each(troubles)('the headline is true, and agrees with the load: %s', async (name, trouble) => {
-  await using ring = await Ring.open(trouble)
-  await using page = await ring.openPage(browser)
+  await using shop = await Shop.open(trouble)
+  await using page = await shop.openPage(browser)
   const allShown = await follow(page)
   await eventually(
-    () => ring.load.stats().good,
+    () => shop.load.stats().good,
     good => good >= 50,
   )
-  await trouble.cause(ring)
+  await trouble.cause(shop)
   const causedMs = Date.now()
 
   const fits = ({ headline, detail }: Shown) =>
@@ -96,9 +96,9 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
   if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
   if (IS_FULL) await checkViews(page, name)
 
-  const confirmed = (await trouble.confirm?.(ring)) ?? ''
-  await ring.load.stop()
-  const failed = ring.failedCount()
+  const confirmed = (await trouble.confirm?.(shop)) ?? ''
+  await shop.load.stop()
+  const failed = shop.failedCount()
   // Requests that never reach HAProxy cannot be counted. The headline says that none gets through.
   const isCountable = name !== 'HAProxy killed'
   const countIn = (text: string) => Number(/(\d+) requests? failed/.exec(text)?.[1] ?? 0)
@@ -117,8 +117,8 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
 })
 
 full('the slider and muster history --at say what the page showed live', async () => {
-  await using ring = await Ring.open()
-  await using page = await ring.openPage(browser)
+  await using shop = await Shop.open()
+  await using page = await shop.openPage(browser)
   const allShown = await follow(page)
   const moments: number[] = []
   const pick = async () => {
@@ -127,17 +127,17 @@ full('the slider and muster history --at say what the page showed live', async (
     await sleep(systemClock, 300)
   }
   await pick()
-  ring.setFault('web-2', 'crash')
+  shop.setFault('web-2', 'crash')
   await pick()
-  ring.setFault('web-3', 'check-fails')
+  shop.setFault('web-3', 'check-fails')
   await untilHeadline(page, /web-2.*web-3|web-3.*web-2/)
   await pick()
   await checkViews(page, 'two troubles')
-  ring.setFault('web-1', 'errors')
+  shop.setFault('web-1', 'errors')
   await untilHeadline(page, /requests failed/)
   await pick()
-  for (const server of ['web-1', 'web-2', 'web-3'] as const) ring.setFault(server, '')
-  await ring.tier.ask(ring.lb, 'restart', 'web', '--on', 'web-2')
+  for (const server of ['web-1', 'web-2', 'web-3'] as const) shop.setFault(server, '')
+  await shop.tier.ask(shop.lb, 'restart', 'web', '--on', 'web-2')
   await untilHeadline(page, /It is over/)
   await pick()
   await checkViews(page, 'over')
@@ -155,7 +155,7 @@ full('the slider and muster history --at say what the page showed live', async (
       100,
       10_000,
     )
-    const inHistory = await ring.tier.ask(ring.lb, 'history', '--at', new Date(atMs).toISOString())
+    const inHistory = await shop.tier.ask(shop.lb, 'history', '--at', new Date(atMs).toISOString())
     expect(inHistory.split('\n')).toContain(inSlider)
     console.log(`${new Date(atMs).toISOString()}: "${inSlider}"`)
     if (atMs === moments[2]) await checkViews(page, 'past')
@@ -164,36 +164,36 @@ full('the slider and muster history --at say what the page showed live', async (
 })
 
 full('a wanted drain does not hide a trouble, and is not part of it', async () => {
-  await using ring = await Ring.open()
-  await using page = await ring.openPage(browser)
-  await ring.tier.ask(ring.lb, 'drain', 'web-1', '--reason', 'new kernel')
-  ring.setFault('web-3', 'check-fails')
+  await using shop = await Shop.open()
+  await using page = await shop.openPage(browser)
+  await shop.tier.ask(shop.lb, 'drain', 'web-1', '--reason', 'new kernel')
+  shop.setFault('web-3', 'check-fails')
   await untilHeadline(page, /^web-3 fails the health check\. Users are not affected\.$/)
   await page.getByText('web-1 is drained').waitFor()
   if (PICTURES) await sleep(systemClock, SETTLE_MS)
   await checkViews(page, 'drain and trouble')
-  ring.setFault('web-3', '')
+  shop.setFault('web-3', '')
   await page.getByText('Earlier, web-3 failed the health check').waitFor()
   await checkViews(page, 'drain and trouble over')
-  expect(ring.failedCount()).toBe(0)
+  expect(shop.failedCount()).toBe(0)
 })
 
 full(
   'an open page says that its agent is gone, and is right again soon after the next one is up',
   async () => {
-    await using ring = await Ring.open()
-    await using page = await ring.openPage(browser)
+    await using shop = await Shop.open()
+    await using page = await shop.openPage(browser)
     const ends = {
-      killed: [() => ring.tier.signal('lb', 'KILL'), /no contact|not answer/i],
-      'handed over': [() => ring.tier.ask(ring.lb, 'handover'), /restarts/],
+      killed: [() => shop.tier.signal('lb', 'KILL'), /no contact|not answer/i],
+      'handed over': [() => shop.tier.ask(shop.lb, 'handover'), /restarts/],
     } as const
     for (const [how, [end, words]] of Object.entries(ends)) {
       await end()
       const said = await untilHeadline(page, words)
       await checkViews(page, `agent ${how} here`)
-      ring.lb = ring.tier.startAgain('lb', 1)
+      shop.lb = shop.tier.startAgain('lb', 1)
       await eventually(
-        () => ring.verdict().catch(() => undefined),
+        () => shop.verdict().catch(() => undefined),
         verdict => verdict !== undefined,
       )
       const upMs = Date.now()
@@ -201,17 +201,17 @@ full(
       console.log(`${how}: "${said}" Right again after ${Date.now() - upMs} ms`)
       expect(Date.now() - upMs).toBeLessThan(2_000)
     }
-    await ring.tier.signal('lb', 'STOP')
+    await shop.tier.signal('lb', 'STOP')
     await untilHeadline(page, ends.killed[1])
-    await ring.tier.signal('lb', 'CONT')
+    await shop.tier.signal('lb', 'CONT')
     await untilHeadline(page, /^All is well/)
-    expect(ring.failedCount()).toBe(0)
+    expect(shop.failedCount()).toBe(0)
   },
 )
 
 full('the buttons drain, take back and restart, and muster history names the person', async () => {
-  await using ring = await Ring.open()
-  await using page = await ring.openPage(browser)
+  await using shop = await Shop.open()
+  await using page = await shop.openPage(browser)
   const hosts = new Set<string>()
   page.on('request', request => hosts.add(new URL(request.url()).host))
   await page.reload()
@@ -224,15 +224,15 @@ full('the buttons drain, take back and restart, and muster history names the per
   await page.getByText('web-2 is drained on purpose').waitFor()
   await press('Take it back')
   await page.getByText('3 of 3 servers take traffic').waitFor()
-  const pid = await ring.pidOf('web-2')
+  const pid = await shop.pidOf('web-2')
   await press('Restart')
   await eventually(
-    () => ring.pidOf('web-2'),
+    () => shop.pidOf('web-2'),
     now => now !== undefined && now !== pid,
   )
-  const history = await ring.tier.ask(ring.lb, 'history', '--kind', 'command')
+  const history = await shop.tier.ask(shop.lb, 'history', '--kind', 'command')
   for (const command of ['drain web-2', 'drain --undo web-2', 'restart web'])
     expect(history).toMatch(new RegExp(`anna@lb, dashboard .* ${command}`))
-  expect([...hosts]).toEqual([`${ring.hosts.siteIp}:7375`])
-  expect(ring.failedCount()).toBe(0)
+  expect([...hosts]).toEqual([`${shop.hosts.siteIp}:7375`])
+  expect(shop.failedCount()).toBe(0)
 })

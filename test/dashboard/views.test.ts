@@ -12,7 +12,7 @@ import {
 } from '../../lab/harness/browser.ts'
 import { ScriptedAgent } from './support/scripted-agent.ts'
 import { NOW_MS, REPORTS } from './support/reports.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const VIEWS = {
   light: { ...WIDE, colorScheme: 'light' },

@@ -3,7 +3,6 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../src/api/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import {
   PATIENT_CHECK,
   type MusterConfig,
@@ -15,6 +14,7 @@ import {
   untilReady,
   verdictOn,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 test('no request is lost when balancer.config changes, the state directory is lost or the run directory is emptied', async () => {
   await using tier = await Tier.open()
@@ -37,7 +37,7 @@ test('no request is lost when balancer.config changes, the state directory is lo
   for (const change of ['config', 'state', 'run'] as const) {
     // Waits for the reload that the change before needs. HAProxy dies if it loses its directory in the middle of one.
     await apiRequest(join(lb.directory, 'a.sock'), 'POST /v1/apply')
-    await lb.part.end('SIGKILL')
+    await lb.process.end('SIGKILL')
     if (change !== 'config')
       rmSync(join(lb.directory, change[0] as string), { recursive: true, force: true })
     lb = start(change === 'config' ? { config: join(lb.directory, 'other.cfg') } : {})

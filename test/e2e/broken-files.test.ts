@@ -1,13 +1,13 @@
 /** The agent's files as a crash, a full disk or a wrong path leaves them. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
-import { eventually, Part } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
 import { members, Ring } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
-
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+import { eventually } from '../../lab/harness/wait.ts'
 
 test.for([
   ['torn in the middle of a line', (peer: string) => `alive: peer ${peer}\nclock: 7\nalive: oth`, true],
@@ -36,7 +36,7 @@ test.for([
     expect(existsSync(`${path}.set-aside`)).toBe(isForeign)
     if (!isForeign) return
     expect(readFileSync(`${path}.set-aside`, 'utf8')).toBe(content)
-    expect(agent.part.output).toContain('moved it aside')
+    expect(agent.process.output).toContain('moved it aside')
   },
 )
 
@@ -60,7 +60,7 @@ test.for([
       MUSTER_STATE_DIR: join(ring.directory, 's'),
       MUSTER_RUN_DIR: join(ring.directory, 'r'),
     }
-    const agent = new Part([process.execPath, MUSTER, 'agent', '-node=k', ...flags], own)
+    const agent = new TestProcess([process.execPath, MUSTER, 'agent', '-node=k', ...flags], own)
     expect(await agent.exited).toBe(2)
     expect(agent.output).toContain(`cluster.keyring: ${path}: `)
     expect(readFileSync(path, 'utf8')).toBe(content)
@@ -75,12 +75,12 @@ test('an agent sets a damaged keyring file aside and uses the last good one', as
   const peer = await ring.start('muster', 'peer', 4, [`-encrypt=${key}`])
   const flags = [`-keyring-file=${path}`, `-join=${peer.address}`]
   const first = await ring.start('muster', 'k', 5, flags)
-  expect(await first.part.end('SIGTERM')).toBe(0)
+  expect(await first.process.end('SIGTERM')).toBe(0)
   writeFileSync(path, `["${key.slice(0, 9)}`)
   const second = await ring.start('muster', 'k', 5, flags)
   const alive = () => members(second)
   await eventually(alive, rows => rows.filter(({ status }) => status === 'alive').length === 2)
-  expect(second.part.output).toContain('the keyring file was damaged')
+  expect(second.process.output).toContain('the keyring file was damaged')
   expect(JSON.parse(readFileSync(path, 'utf8'))).toEqual([key])
   expect(readFileSync(`${path}.set-aside`, 'utf8')).toBe(`["${key.slice(0, 9)}`)
 })
@@ -95,13 +95,13 @@ test('an agent that finds a broken muster.yaml runs its services with the last g
     )
   const { services } = await untilServing()
   await tier.signal(agent.name, 'KILL')
-  await agent.part.exited
+  await agent.process.exited
   writeFileSync(join(agent.directory, 'muster.yaml'), 'services: { web: { comand: node } }\n')
   const next = tier.startAgain(agent.name, 2, { MUSTER_STATE_DIR: join(agent.directory, 's') })
   const { services: adopted, warnings } = await untilServing()
   expect(adopted[0]?.pid).toBe(services[0]?.pid)
   expect(warnings).toContainEqual(expect.stringContaining('did you mean "command"'))
   await tier.signal(agent.name, 'TERM')
-  expect(await next.part.exited).toBe(0)
+  expect(await next.process.exited).toBe(0)
   await expect(get(`http://${tier.ip(2)}:${tier.ports.web}/`)).rejects.toThrow('ECONNREFUSED')
 })

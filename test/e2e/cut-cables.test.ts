@@ -1,7 +1,6 @@
 /** Hosts whose cables are cut while users are served, and healed: nobody notices what can still be reached. */
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import {
   loadOn,
   PATIENT_CHECK,
@@ -11,6 +10,7 @@ import {
   untilReady,
   verdictOn,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Longer than a failure detector takes, and longer than the cut that once emptied a pool. */
 const CUT_MS = 12_000

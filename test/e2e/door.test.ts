@@ -1,8 +1,8 @@
 /** Requests wait while no server of their pool answers. */
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { loadOn, Tier, untilReady, verdictOn } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const FROZEN_MS = 8_000
 /** Requests may wait longer than by default, because a busy machine needs time to start a server. */

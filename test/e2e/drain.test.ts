@@ -2,13 +2,14 @@
 import { execFile } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { request } from 'node:http'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../src/api/index.ts'
-import { eventually, Part } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
 import { askMany, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const LOCAL = { profile: 'local' }
 
 interface Outcome {
@@ -79,14 +80,14 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   }
 
   await tier.signal('lb-1', 'KILL')
-  await first.part.exited
+  await first.process.exited
   const next = balancerOn(tier, 1, {}, { join: [tier.gossip(2)] })
   await untilReady(next, ['web-12'])
   expect((await stateOn(next, 'web-11'))?.state).toBe('drain')
   expect(JSON.parse(readFileSync(join(next.directory, 's/drains.json'), 'utf8'))).toHaveLength(1)
 
   await tier.signal('web-11', 'KILL')
-  await member.part.exited
+  await member.process.exited
   await tier.serf('web-11', 11, ['-tag', 'role=backend', ...tier.joinQuickly()])
   const third = balancerOn(tier, 3)
   for (const one of [next, second, third]) {
@@ -140,7 +141,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   expect(late.stderr).toMatch(/1 session left on lb-1, oldest \d s/)
   expect(late.stderr).toMatch(/web-11 stays drained, but is not empty/)
   expect((await poolOf(balancer))[0]).toMatchObject({ state: 'drain' })
-  const watching = new Part(
+  const watching = new TestProcess(
     [process.execPath, MUSTER, 'drain', 'web-11', '--timeout', '60s'],
     envOf(balancer),
   )
@@ -150,7 +151,7 @@ test.concurrent('muster drain waits for running requests, shows their age and ex
   )
   expect(await watching.end('SIGINT')).toBe(1)
   expect(watching.output).toMatch(/web-11 stays drained.*to undo: muster drain --undo web-11/)
-  const outdone = new Part(
+  const outdone = new TestProcess(
     [process.execPath, MUSTER, 'drain', 'web-11', '--timeout', '60s'],
     envOf(balancer),
   )
@@ -189,7 +190,7 @@ test.concurrent('a waiting muster drain says that the drain stays in force while
   await untilReady(balancer, ['web-11'])
   const tunnel = await open(tier.ip(1))
   const order = ['drain', 'web-11', '--force', '--reason', 'test', '--timeout', '60s']
-  const draining = new Part([process.execPath, MUSTER, ...order], envOf(balancer))
+  const draining = new TestProcess([process.execPath, MUSTER, ...order], envOf(balancer))
   const said = (words: string) =>
     eventually(
       () => draining.output,
@@ -214,7 +215,7 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   const balancer = balancerOn(tier, 1)
   const only = tier.backend('web-11', 11, { cluster: LOCAL })
   await untilReady(balancer, ['web-11'])
-  expect(balancer.part.output).toMatch(
+  expect(balancer.process.output).toMatch(
     /the agent is up node=lb-1 gossip=\S+\.1:\d+ rpc=\S+ api=\S+a\.sock/,
   )
   const alone = await muster(balancer, 'leave')
@@ -231,15 +232,15 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   expect((await only.status()).services[0]?.state).toBe('ready')
   const left = await muster(only, 'leave', '--force', '--reason', 'the rack is moved')
   expect(left.exit, left.stderr).toBe(0)
-  await only.part.exited
+  await only.process.exited
   const journal = join(only.directory, 's/journal')
   const books = readdirSync(journal).map(file => readFileSync(join(journal, file), 'utf8'))
   expect(books.join('')).toContain('the rack is moved')
   const again = tier.backend('web-11', 11, { cluster: LOCAL })
   await untilReady(balancer, ['web-11'])
   await tier.signal('web-11', 'TERM')
-  await again.part.exited
-  expect(again.part.output).toMatch(
+  await again.process.exited
+  expect(again.process.output).toMatch(
     /leaves a pool with too few .*pool web has 1 server in traffic on lb-1 and must keep 1; 0 would remain/,
   )
 })
@@ -281,8 +282,8 @@ test.concurrent('a balancer confirms the drain of its own service, also with a r
   expect((await muster(second, 'drain', '--undo', 'web-11')).exit).toBe(0)
   for (const one of [first, second]) await untilReady(one, ['lb-3', 'web-11'])
   await tier.signal('lb-3', 'TERM')
-  expect(await second.part.exited).toBe(0)
-  expect(second.part.output).not.toMatch(
+  expect(await second.process.exited).toBe(0)
+  expect(second.process.output).not.toMatch(
     /balancers still use it .*phase=drain|cannot ask the balancers/,
   )
   await untilReady(first, ['web-11'])

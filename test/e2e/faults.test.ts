@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import {
   ask,
   loadOn,
@@ -14,6 +13,7 @@ import {
   Tier,
   untilReady,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const deps = { clock: systemClock, random: systemRandom }
 const LOCAL = { profile: 'local' } // who has vanished is found within a second or two
@@ -26,7 +26,7 @@ test("kill -9 of the balancer's agent loses no request, and the next agent adopt
   const before = (await first.status()).balancer?.haproxy
   await using load = loadOn(tier)
   await tier.signal('lb', 'KILL')
-  await first.part.exited
+  await first.process.exited
   await load.untilServed('web-2')
   const next = tier.balancer({}, {}, PATIENT_CHECK)
   await untilReady(next, ['web-2', 'web-3'])
@@ -46,7 +46,7 @@ test('a balancer that restarts without state and without a join list has its who
   const haproxy = (await first.status()).balancer?.haproxy.pid as number
   await tier.signal('lb', 'KILL') // first, or it starts HAProxy again
   await tier.signal(haproxy, 'KILL')
-  await first.part.exited
+  await first.process.exited
   for (const kept of ['s', 'r']) rmSync(join(first.directory, kept), { recursive: true, force: true })
   for (const backend of backends)
     await eventually(
@@ -72,9 +72,9 @@ test('a server that has left returns to all balancers, also if it joins one that
   const backend = tier.backend('web-2', 2, { cluster })
   await untilReady(second, ['web-2'])
   await tier.signal('web-2', 'TERM')
-  await backend.part.exited
+  await backend.process.exited
   await tier.signal('lb', 'KILL')
-  await first.part.exited
+  await first.process.exited
   const next = tier.startAgain('lb', 1)
   tier.startAgain('web-2', 2)
   const pools = () => Promise.all([next, second].map(readyIn))
@@ -210,7 +210,7 @@ test('a member whose name or tags would break a configuration only raises a coun
       status.members.alive === 2 + evil.length && (status.balancer?.refused ?? 0) >= evil.length,
   )
   await eventually(
-    () => balancer.part.output,
+    () => balancer.process.output,
     output => output.includes('server evil 1.2.3.4:80') && /WARN/i.test(output),
   )
   expect((await poolOf(balancer)).map(server => server.name)).toEqual(['web-2'])

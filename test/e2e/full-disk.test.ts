@@ -2,8 +2,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { Tier } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Logs 20 kB for each request, and answers 500 if that fails. */
 const APP = `require('http').createServer((q, a) => {

@@ -1,7 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import {
   ask,
   linesOf,
@@ -11,6 +10,7 @@ import {
   type TierAgent,
   untilReady,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 
 const harmOn = async ({ socket }: TierAgent) => (await apiRequest(socket, 'GET /v1/harm')).verdict

@@ -1,15 +1,15 @@
 /** The journal of a real agent, which is killed in between. */
 import { execFile } from 'node:child_process'
 import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import type { HistoryPage, HistoryPools } from '../../src/api/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { poolOf, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const run = promisify(execFile)
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 
 /** Runs `muster history`. @returns its output and its exit code */
 async function history(
@@ -42,7 +42,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
   )
   const moment = new Date().toISOString()
   await tier.signal('lb', 'KILL')
-  await first.part.exited
+  await first.process.exited
   const segments = join(first.directory, 's/journal')
   appendFileSync(
     join(segments, readdirSync(segments).sort().at(-1) as string),
@@ -52,7 +52,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
   const second = tier.balancer()
   await untilReady(second, ['web-2'])
   await tier.signal('web-2', 'TERM')
-  await web.part.exited
+  await web.process.exited
   await untilReady(second, [])
   const after = await recordsOf(second)
   expect(after.slice(0, before.length)).toEqual(before)
@@ -63,7 +63,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
     reason: expect.stringContaining('was killed'),
   })
   expect(restarted?.index).toBeGreaterThan(before.at(-1)?.index as number)
-  expect(second.part.output).toContain('removed an incomplete last record of the journal')
+  expect(second.process.output).toContain('removed an incomplete last record of the journal')
 
   const then = JSON.parse((await history(second, '--at', moment, '-o', 'json')).stdout) as HistoryPools
   expect(then.servers).toMatchObject([
@@ -115,7 +115,7 @@ test.concurrent.for(['slots', "a template of one's own"])(
     )
     const before = await recordsOf(first)
     await tier.signal('lb', 'KILL')
-    await first.part.exited
+    await first.process.exited
     const second = start()
     await untilReady(second, ['web-2'])
     await eventually(
@@ -140,7 +140,7 @@ test.concurrent('the journal records the death of a service, an orderly end and 
     records => records.some(({ after, reason }) => after === 'backoff' && reason === 'exit status 3'),
   )
   await tier.signal('a', 'TERM')
-  await first.part.exited
+  await first.process.exited
   const second = tier.muster('a', 1, {})
   const records = await eventually(
     () => recordsOf(second, '--kind', 'agent'),

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../support/drivers/site.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 test.concurrent('a balancer boots with a full disk, and serves also a server that is new', async () => {
   await using tier = await Tier.open()
@@ -15,14 +15,14 @@ test.concurrent('a balancer boots with a full disk, and serves also a server tha
   tier.backend('web-1', 2)
   await untilReady(first, ['web-1'])
   await tier.signal('lb', 'TERM')
-  await first.part.exited
+  await first.process.exited
   await tier.exec('sh', '-c', `rm -r ${tier.directory}/lb/r; cat /dev/zero >${state}/full || :`)
 
   const lb = tier.startAgain('lb', 1)
   tier.backend('web-2', 3)
   await Promise.race([
     untilReady(lb, ['web-1', 'web-2']),
-    lb.part.exited.then(() => Promise.reject(new Error(lb.part.output))),
+    lb.process.exited.then(() => Promise.reject(new Error(lb.process.output))),
   ])
   expect(await curl(...STATUS, tier.site)).toBe('200 ')
   await expect(tier.ask(lb, 'doctor')).rejects.toThrow(/no space left|disk/)

@@ -2,8 +2,9 @@
 import { networkInterfaces } from 'node:os'
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
-import { ask, Tier, WEBAPP } from '../../lab/harness/tier.ts'
+import { WEBAPP } from '../../lab/harness/programs.ts'
+import { ask, Tier } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Whether host 1 has an answer of host 2 within half a second; port 7946 is what agents gossip on. */
 async function reaches(hosts: Hosts, port: number): Promise<boolean> {

@@ -9,7 +9,6 @@ import { describe, expect, test } from 'vitest'
 import { TestAuthority } from '../../lab/harness/authority.ts'
 import { keyFor, send } from '../../lab/harness/keys.ts'
 import { get } from '../../lab/harness/get.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import {
   loadOn,
   type MusterConfig,
@@ -19,6 +18,7 @@ import {
   untilReady,
   verdictOn,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { askPeer } from '../../src/api/index.ts'
 
 const IS_LONG = process.env['HTTPS'] !== undefined
@@ -239,7 +239,7 @@ test('only an agent with the balancer key gets a private key, and the history na
       status: 200,
       body: expect.not.stringContaining(keyLine.slice(-16)),
     })
-  expect(balancer.part.output).not.toContain('PRIVATE KEY')
+  expect(balancer.process.output).not.toContain('PRIVATE KEY')
 })
 
 test('each certificate is renewed in time, without a reload and without a failed handshake', {
@@ -337,7 +337,7 @@ describe.runIf(IS_LONG)('if the ordering balancer is killed', () => {
     authority.beforeAnswer = async path => {
       if (!path.startsWith(step)) return
       authority.beforeAnswer = undefined
-      const isOrdering = ({ part }: TierAgent) => part.output.includes('ordering a certificate')
+      const isOrdering = (agent: TierAgent) => agent.process.output.includes('ordering a certificate')
       const index = await eventually(
         () => balancers.findIndex(isOrdering),
         found => found >= 0,
@@ -418,7 +418,7 @@ long(
       names => names.includes(`${NAME}.order.json`),
     )
     for (const { name } of balancers) await tier.signal(name, 'KILL')
-    await Promise.all(balancers.map(({ part }) => part.exited))
+    await Promise.all(balancers.map(agent => agent.process.exited))
     const again = tier.startAgain('lb-2', 2)
     await untilProblem(again, 'acme-refused')
     expect(await tier.ask(again, 'apply')).toContain(

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { keyFor, open, send } from '../../lab/harness/keys.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest, type HistoryPage } from '../../src/api/index.ts'
 
 const HOST = 'ops.example.test'
@@ -200,7 +200,7 @@ test('keys outlast the agent but not their time, and a taken port does not stop 
   const events = text(await open(`${page}/v1/stream`, { key }))
   await apiRequest(lb.socket, 'POST /v1/handover')
   expect(await events).toMatch(/event: bye\ndata: \{"why":"handover"\}\n\n$/)
-  await lb.part.exited
+  await lb.process.exited
 
   const path = join(lb.directory, 's/dashboard-keys.json')
   const file = readFileSync(path, 'utf8')

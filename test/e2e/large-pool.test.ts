@@ -10,7 +10,8 @@ import { type Balancer, startBalancer } from '../../src/haproxy/index.ts'
 import type { WantedServer } from '../../src/pool/index.ts'
 import { spawnSupervise } from '../support/index.ts'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { programPath } from '../../lab/harness/programs.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { settingsOf } from '../support/balancer-settings.ts'
 
 const run = promisify(execFile)
@@ -85,5 +86,5 @@ test('2,000 servers join at once, and one that leaves then takes a few socket co
     () => readyOf(balancer),
     ready => ready === COUNT - 1,
   )
-  await run(part('haproxy'), ['-c', '-f', configPath])
+  await run(programPath('haproxy'), ['-c', '-f', configPath])
 })

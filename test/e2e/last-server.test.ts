@@ -2,8 +2,9 @@
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { expect, test } from 'vitest'
-import { eventually, Part } from '../../lab/harness/test-process.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
 import { Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Like many applications, it ends only when all its connections have. `/end` ends the streams. */
 const APP = `
@@ -33,7 +34,7 @@ async function startSite(tier: Tier, drain: string) {
 }
 
 const restart = (tier: Tier, { socket }: TierAgent) =>
-  new Part([process.execPath, tier.program, 'restart', 'web', '--socket', socket])
+  new TestProcess([process.execPath, tier.program, 'restart', 'web', '--socket', socket])
 
 test.concurrent('an event stream and a tunnel on the only server make no request fail, and the command says what it waits for', async () => {
   await using tier = await Tier.open()

@@ -4,10 +4,10 @@ import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath, WEBAPP } from '../../lab/harness/programs.ts'
 import {
   ask,
   linesOf,
@@ -17,10 +17,8 @@ import {
   Tier,
   type TierAgent,
   untilReady,
-  WEBAPP,
 } from '../../lab/harness/tier.ts'
-
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Prints its pid into `pids`, and does not end when it is asked to. */
 const stubborn = (pids: string) => [
@@ -53,7 +51,7 @@ test.concurrent('a signal ends an agent that is still starting, a second one hur
     lines => lines.includes('asked'),
   )
   await tier.signal('a', 'TERM')
-  expect(await agent.part.exited).toBe(0)
+  expect(await agent.process.exited).toBe(0)
   await expect(tier.signal(Number(linesOf(pids)[0]), '0')).rejects.toThrow()
 })
 
@@ -67,7 +65,7 @@ test.concurrent('with stop_timeout, an agent ends in time although its service d
     ({ services: [slow] }) => slow?.state === 'ready',
   )
   await tier.signal('a', 'TERM')
-  expect(await agent.part.exited).toBe(0)
+  expect(await agent.process.exited).toBe(0)
   expect(linesOf(pids)).toContain('asked')
   await expect(tier.signal(Number(linesOf(pids)[0]), '0')).rejects.toThrow()
 })
@@ -92,7 +90,7 @@ test.concurrent('after SIGUSR2 during the start of an agent its services run on,
   const services = { slow: { command: stubborn(pids), stop: { timeout: '100ms' } } }
   const agent = await startsFor(tier, services, pids)
   await tier.signal('a', 'USR2')
-  expect(await agent.part.exited).toBe(0)
+  expect(await agent.process.exited).toBe(0)
   const next = tier.muster('a', 1, { services })
   const status = await eventually(
     () => next.status(),
@@ -141,7 +139,7 @@ test.concurrent('a request that takes 12 s is answered although its balancer is 
   await ask(tier.site)
   await tier.signal('lb', 'TERM')
   expect(await asked).toBe('slow')
-  expect(await balancer.part.exited).toBe(0)
+  expect(await balancer.process.exited).toBe(0)
 })
 
 /** The sample application as some service of pool `web` on some port. */
@@ -171,7 +169,7 @@ test.concurrent("a service whose port has changed is drained and restarted at th
   await untilReady(balancer, ['web-2', 'web-3'])
   const load = loadOn(tier)
   await tier.signal('web-2', 'USR2')
-  expect(await before.part.exited).toBe(0)
+  expect(await before.process.exited).toBe(0)
   const next = tier.muster('web-2', 2, {
     cluster: { join: [tier.gossip(1)] },
     services: { web: webOn(tier, 2, 3001, 'b') },
@@ -184,7 +182,7 @@ test.concurrent("a service whose port has changed is drained and restarted at th
   await load.stop()
   expect(load.stats()).toMatchObject({ lost: 0, inFlight: 0 })
   expect((await next.status()).services[0]).toMatchObject({ name: 'web', state: 'ready', port: 3001 })
-  expect(next.part.output).toContain('replacing a service')
+  expect(next.process.output).toContain('replacing a service')
 })
 
 test.concurrent('a service that is renamed in the configuration is drained and replaced, and one that is removed is stopped', async () => {
@@ -203,7 +201,7 @@ test.concurrent('a service that is renamed in the configuration is drained and r
   await untilReady(balancer, ['web-2', 'web-3'])
   const load = loadOn(tier)
   await tier.signal('web-2', 'USR2')
-  expect(await before.part.exited).toBe(0)
+  expect(await before.process.exited).toBe(0)
   const next = tier.muster('web-2', 2, {
     cluster: { join: [tier.gossip(1)] },
     services: { app: webOn(tier, 2, 3000, 'b') },
@@ -226,9 +224,9 @@ test.concurrent('HAProxy stops when the configuration has no balancer any more, 
   await untilReady(balancer, ['web-2'])
   const pid = (await balancer.status()).balancer?.haproxy.pid
   await tier.signal('lb', 'USR2')
-  await balancer.part.exited
+  await balancer.process.exited
   const wrapped = join(tier.directory, 'haproxy')
-  writeFileSync(wrapped, `#!/bin/sh\nexec ${part('haproxy')} "$@"\n`, { mode: 0o755 })
+  writeFileSync(wrapped, `#!/bin/sh\nexec ${programPath('haproxy')} "$@"\n`, { mode: 0o755 })
   const again = tier.muster('lb', 1, {
     node: { tags: { role: 'balancer' } },
     balancer: {
@@ -240,9 +238,9 @@ test.concurrent('HAProxy stops when the configuration has no balancer any more, 
   })
   await untilReady(again, ['web-2'])
   expect((await again.status()).balancer?.haproxy.pid).toBe(pid)
-  expect(again.part.output).not.toContain('restarting')
+  expect(again.process.output).not.toContain('restarting')
   await tier.signal('lb', 'USR2')
-  await again.part.exited
+  await again.process.exited
   const without = tier.muster('lb', 1, {})
   await eventually(
     () => without.status(),
@@ -283,8 +281,8 @@ test.concurrent('an agent with an impossible configuration exits with 2 before i
   ]
   for (const [at, [config, words]] of cases.entries()) {
     const agent = tier.muster(`a${at}`, 1, { ...config, services })
-    expect(await agent.part.exited, words).toBe(2)
-    expect(agent.part.output).toContain(words)
+    expect(await agent.process.exited, words).toBe(2)
+    expect(agent.process.output).toContain(words)
   }
   taken.close()
   expect(existsSync(mark)).toBe(false)
@@ -299,7 +297,7 @@ test.concurrent('a balancer with a broken template starts with the last good fil
   tier.backend('web-2', 2)
   await untilReady(first, ['web-2'])
   await tier.signal('lb', 'TERM')
-  expect(await first.part.exited).toBe(0)
+  expect(await first.process.exited).toBe(0)
   writeFileSync(path, '{{#each addresses}}')
   const second = tier.balancer({}, config)
   expect(
@@ -308,7 +306,7 @@ test.concurrent('a balancer with a broken template starts with the last good fil
       name => name === 'web-2',
     ),
   ).toBe('web-2')
-  expect(second.part.output).toContain('the template is broken')
+  expect(second.process.output).toContain('the template is broken')
   writeFileSync(path, siteTemplate(tier).replace('timeout server 9s', 'timeout server 8s'))
   await tier.signal('lb', 'HUP')
   await eventually(

@@ -1,13 +1,12 @@
 /** Settings that a running agent takes over, and those that stay as they are until a restart. */
 import { readFileSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { execFile } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { members } from '../../lab/harness/members.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
-
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+import { eventually } from '../../lab/harness/wait.ts'
 
 function rewrite({ directory }: TierAgent, change: (config: Record<string, unknown>) => void): void {
   const file = join(directory, 'muster.yaml')
@@ -125,7 +124,7 @@ test.concurrent('max_connections and watch change with apply, and change back wi
   expect(maxconn()).toBe('700')
   expect((await muster(balancer, 'plan')).stdout).toContain('HAProxy already has this configuration')
   await eventually(
-    () => balancer.part.output,
+    () => balancer.process.output,
     output => output.includes('watching the configuration'),
   )
   set({ max_connections: 800 })
@@ -133,7 +132,7 @@ test.concurrent('max_connections and watch change with apply, and change back wi
   set({ max_connections: undefined, watch: false })
   await eventually(maxconn, now => now === byDefault)
   await eventually(
-    () => balancer.part.output,
+    () => balancer.process.output,
     output => output.includes('no longer watching the configuration'),
   )
 })

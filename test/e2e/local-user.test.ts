@@ -3,8 +3,9 @@ import { spawnSync } from 'node:child_process'
 import { chmodSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { Tier, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { defaultRunDir } from '../../src/cli/options/standard-dirs.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
@@ -18,7 +19,7 @@ test("commands use sockets of the agent's user, and no port gives rights", async
   tier.backend('web-2', 2, { cluster: { encrypt: KEY } })
   await untilReady(lb, ['web-2'])
   expect(await tier.ask(lb, 'keys', '--list')).toContain(KEY)
-  expect(lb.part.output).toContain('rpc=off')
+  expect(lb.process.output).toContain('rpc=off')
   for (const socket of [lb.socket, `${lb.socket}.rpc`])
     expect(statSync(socket).mode & 0o777).toBe(0o600)
   const isOpen = (name: string) => (statSync(join(run, name)).mode & 0o002) !== 0
@@ -33,7 +34,7 @@ test("while the agent is down, Serf's command sends no key to a port that any us
   const file = join(tier.directory, 'muster.yaml')
   writeFileSync(file, '')
   const env = { MUSTER_CONFIG_FILE: file, MUSTER_RUN_DIR: tier.directory }
-  const command = [join(import.meta.dirname, '../../bin/muster'), 'serf', 'keys', '-install', KEY]
+  const command = [MUSTER, 'serf', 'keys', '-install', KEY]
   const { status, stdout } = spawnSync(process.execPath, command, { env, encoding: 'utf8' })
   expect(stdout).toContain('The key was not sent to 127.0.0.1:7373')
   expect(status).toBe(1)
@@ -55,9 +56,9 @@ test('an agent does not start in a directory of another user', async ({ skip }) 
     const directory = join(tier.directory, name, name)
     mkdirSync(directory, { recursive: true })
     await tier.exec('chown', '1234', directory).catch(() => skip('only root can give a directory away'))
-    const { part } = tier.muster(name, 1, {})
-    expect(await part.exited).toBe(1)
-    expect(part.output).toContain(`${directory} belongs to another user (uid 1234)`)
+    const { process: agent } = tier.muster(name, 1, {})
+    expect(await agent.exited).toBe(1)
+    expect(agent.output).toContain(`${directory} belongs to another user (uid 1234)`)
   }
 })
 

@@ -2,15 +2,16 @@
 import { execFile, spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const IP = '127.0.72.1'
 const RPC = `${IP}:7373`
 const env = { SERF_RPC_ADDR: RPC }
-let agent: Part
+let agent: TestProcess
 
 interface Outcome {
   readonly stdout: string
@@ -36,7 +37,7 @@ const muster = (...args: string[]) => run(MUSTER, ...args)
 beforeAll(async () => {
   const handler = '-event-handler=query:load=printf "a\\nb"'
   const own = ['-node=n1', `-bind=${IP}:7946`, `-rpc-addr=${RPC}`, '-tag=role=web', handler]
-  agent = new Part([part('serf'), 'agent', ...own])
+  agent = new TestProcess([programPath('serf'), 'agent', ...own])
   await eventually(
     () => agent.output,
     output => output.includes('Log data will now stream in'),
@@ -126,10 +127,13 @@ test('without an agent, commands name the log of the unit and the error in the c
 })
 
 test('muster monitor and muster members -watch run until Ctrl-C and exit with 0', async () => {
-  const watch = new Part([process.execPath, MUSTER, 'members', '-watch'], env)
-  const monitor = new Part([process.execPath, MUSTER, 'monitor', '-o', 'json'], env)
-  const serfMonitor = new Part([process.execPath, MUSTER, 'serf', 'monitor', '-log-level=err'], env)
-  const heard = (one: Part, text: string) =>
+  const watch = new TestProcess([process.execPath, MUSTER, 'members', '-watch'], env)
+  const monitor = new TestProcess([process.execPath, MUSTER, 'monitor', '-o', 'json'], env)
+  const serfMonitor = new TestProcess(
+    [process.execPath, MUSTER, 'serf', 'monitor', '-log-level=err'],
+    env,
+  )
+  const heard = (one: TestProcess, text: string) =>
     eventually(
       () => one.output,
       output => output.includes(text),

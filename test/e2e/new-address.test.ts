@@ -1,8 +1,8 @@
 /** A host gets another address, as by DHCP. */
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** The settings that `muster init` writes. */
 const cluster = { bind: undefined, interface: 'data', rejoin_after_leave: true, profile: 'local' }
@@ -40,7 +40,7 @@ test('a server whose address changes while it runs gets requests again', async (
   await move(hosts, 2, 2, 12)
   await untilServing(lb, hosts.ip(12))
   await tier.signal('web-2', 'TERM')
-  expect(await web.part.exited).toBe(0)
+  expect(await web.process.exited).toBe(0)
 })
 
 test('a balancer that boots with another address finds its servers', { tags: 'long' }, async () => {
@@ -50,7 +50,7 @@ test('a balancer that boots with another address finds its servers', { tags: 'lo
   startServer(tier)
   await untilReady(lb, ['web-2'])
   await tier.signal('lb', 'TERM')
-  await lb.part.exited
+  await lb.process.exited
   await move(hosts, 1, 1, 11)
   const again = tier.startAgain('lb', 1)
   await eventually(
@@ -74,9 +74,9 @@ test('with a fixed address, doctor and the next start name the setting and the p
       ),
   )
   await tier.ask(agent, 'handover')
-  await agent.part.exited
-  const { part } = tier.startAgain('fixed', 1)
-  expect(await part.exited).toBe(1)
-  expect(part.output).toMatch(/cluster\.bind \(\S+muster\.yaml:\d+:\d+\) has the address/)
-  expect(part.output).toContain(`${hosts.ip(11)} (data)`)
+  await agent.process.exited
+  const { process: refused } = tier.startAgain('fixed', 1)
+  expect(await refused.exited).toBe(1)
+  expect(refused.output).toMatch(/cluster\.bind \(\S+muster\.yaml:\d+:\d+\) has the address/)
+  expect(refused.output).toContain(`${hosts.ip(11)} (data)`)
 })

@@ -2,8 +2,9 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { programPath } from '../../lab/harness/programs.ts'
 import { ask, askMany, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** A site on port 8080 with one line of `global` and the options of its servers. */
 function templateOf(tier: Tier, global: string, options: string): string {
@@ -30,7 +31,7 @@ function balancerWith(tier: Tier, template: string): TierAgent {
 
 async function endGracefully(tier: Tier, agent: TierAgent): Promise<void> {
   await tier.signal(agent.name, 'TERM')
-  expect(await agent.part.exited).toBe(0)
+  expect(await agent.process.exited).toBe(0)
 }
 
 test('HAProxy stays in the foreground and ends with its agent, although the template says daemon', async () => {
@@ -48,7 +49,14 @@ test('HAProxy stays in the foreground and ends with its agent, although the temp
 
   const directory = join(lb.directory, 's')
   const master = `${join(lb.directory, 'r/haproxy-master.sock')},mode,600,level,admin`
-  const inBackground = [part('haproxy'), '-W', '-S', master, '-f', join(directory, 'haproxy.cfg')]
+  const inBackground = [
+    programPath('haproxy'),
+    '-W',
+    '-S',
+    master,
+    '-f',
+    join(directory, 'haproxy.cfg'),
+  ]
   expect(await tier.run('haproxy', inBackground).exited).toBe(0) // as agents before this one started it
   lb = balancerWith(tier, template)
   await eventually(
@@ -72,7 +80,7 @@ test('a server without a check is out soon after its host dies, and stays while 
   await tier.signal('web-2-web', 'KILL')
   await webs[0]?.exited
   for (const name of ['web-2', 'web-3']) await tier.signal(name, 'KILL')
-  await Promise.all(serfs.slice(0, 2).map(({ part: agent }) => agent.exited))
+  await Promise.all(serfs.slice(0, 2).map(agent => agent.process.exited))
   await eventually(
     () => askMany(tier.site),
     answers => answers.join() === 'web-3,web-4',

@@ -3,8 +3,9 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { ApplyReport, PlanReport } from '../../src/api/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { ask, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 interface Outcome {
   readonly code: number
@@ -12,8 +13,7 @@ interface Outcome {
 }
 
 function muster(agent: TierAgent, ...args: string[]): Promise<Outcome> {
-  const program = join(import.meta.dirname, '../../bin/muster')
-  const argv = [program, ...args, '--socket', join(agent.directory, 'a.sock')]
+  const argv = [MUSTER, ...args, '--socket', join(agent.directory, 'a.sock')]
   return new Promise(resolve => {
     execFile(process.execPath, argv, (failure, stdout) =>
       resolve({ code: failure === null ? 0 : Number(failure.code), stdout }),
@@ -145,17 +145,17 @@ test('watched files are applied when they change, and a broken one is reported o
   const balancer = tier.balancer({}, { balancer: { template: path, watch: true, pools: { web: {} } } })
   const file = () => readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')
   await eventually(
-    () => balancer.part.output,
+    () => balancer.process.output,
     output => output.includes('watching the configuration'),
   )
   writeFileSync(path, siteTemplate(tier, 'balance leastconn'))
   await eventually(file, text => text.includes('balance leastconn'))
   writeFileSync(path, siteTemplate(tier, 'balance {{nobody}}'))
   await eventually(
-    () => balancer.part.output,
+    () => balancer.process.output,
     output => output.includes('cannot apply the changed configuration'),
   )
   writeFileSync(path, siteTemplate(tier, 'balance first'))
   await eventually(file, text => text.includes('balance first'))
-  expect(balancer.part.output.match(/cannot apply the changed configuration/g)?.length).toBe(1)
+  expect(balancer.process.output.match(/cannot apply the changed configuration/g)?.length).toBe(1)
 })

@@ -3,24 +3,25 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer, request, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, Part, part } from '../../lab/harness/test-process.ts'
-import { ask, WEBAPP } from '../../lab/harness/tier.ts'
+import { MUSTER, programPath, WEBAPP } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
+import { ask } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const IP = '127.0.181.1'
 const APP = `http://${IP}:3000/`
 const LOAD = ['--rate', '40', '--tail', '200ms', '--echo', '--ws-life', '1s']
 const ALL = ['--kinds', 'close,keep-alive,post,websocket']
 
 let directory: string
-let app: Part
+let app: TestProcess
 
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'prove-'))
   const own = { PORT: '3000', HOST: IP, SERVER_IP: IP, SERVER_NAME: 'web-1', SERVER_LEDGER: ledger() }
-  app = new Part([process.execPath, WEBAPP], own)
+  app = new TestProcess([process.execPath, WEBAPP], own)
   await eventually(
     () => ask(APP),
     name => name === 'web-1',
@@ -36,7 +37,7 @@ const ledger = () => join(directory, 'executed')
 
 /** The text of both streams; a program's own words and ours. */
 async function prove(...args: string[]): Promise<{ code: number | null; output: string }> {
-  const run = new Part([process.execPath, MUSTER, 'prove', ...args])
+  const run = new TestProcess([process.execPath, MUSTER, 'prove', ...args])
   const code = await run.exited
   await eventually(
     () => run.child.stderr?.readableEnded === true,
@@ -154,7 +155,7 @@ test('muster prove fails when its command fails, and does not run it when the si
 })
 
 test('muster prove ends its command when it is interrupted, and prints the table so far', async () => {
-  const run = new Part([
+  const run = new TestProcess([
     process.execPath,
     MUSTER,
     'prove',
@@ -177,7 +178,7 @@ test('muster prove ends its command when it is interrupted, and prints the table
 test('muster prove churn loses nothing in joins, leaves, crashes, freezes and reloads', {
   tags: 'long',
 }, async () => {
-  part('haproxy')
+  programPath('haproxy')
   const { code, output } = await prove('churn', '--duration', '12s', '--rate', '40', '--ws-life', '2s')
   expect(output).toMatch(/proved: \d+ requests, 0 lost, 0 doubled/)
   expect(code, output).toBe(0)

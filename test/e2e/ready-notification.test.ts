@@ -1,16 +1,20 @@
 import { existsSync, readFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../src/api/index.ts'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { Tier } from '../../lab/harness/tier.ts'
-
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+import { eventually } from '../../lab/harness/wait.ts'
 
 test('the agent tells systemd and s6 when it is up, and its service can speak to neither', async () => {
   await using tier = await Tier.open()
   const path = (name: string) => join(tier.directory, name)
-  const systemd = tier.run('systemd', [part('socat'), '-u', `UNIX-RECV:${path('notify')}`, 'STDOUT'])
+  const systemd = tier.run('systemd', [
+    programPath('socat'),
+    '-u',
+    `UNIX-RECV:${path('notify')}`,
+    'STDOUT',
+  ])
   await eventually(() => existsSync(path('notify')), Boolean)
   const flags = ['--bind', tier.gossip(1), '--rpc-addr', 'false', '--notification-fd', '9']
   const directories = ['--state-dir', path('s'), '--run-dir', path('r')]

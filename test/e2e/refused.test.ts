@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { ask, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 
 interface Outcome {
@@ -11,8 +12,7 @@ interface Outcome {
 }
 
 function muster(agent: TierAgent, ...args: string[]): Promise<Outcome> {
-  const program = join(import.meta.dirname, '../../bin/muster')
-  const argv = [program, ...args, '--socket', join(agent.directory, 'a.sock')]
+  const argv = [MUSTER, ...args, '--socket', join(agent.directory, 'a.sock')]
   return new Promise(resolve => {
     execFile(process.execPath, argv, (failure, stdout, stderr) =>
       resolve({ code: failure === null ? 0 : Number(failure.code), stdout, stderr }),

@@ -1,11 +1,11 @@
 /** A service's command `release` runs once before a deploy, and only then. */
 import { readFileSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const KEY = Buffer.alloc(32, 5).toString('base64')
 
 const eventsIn = (tier: Tier) => linesOf(join(tier.directory, 'events'))
@@ -111,5 +111,5 @@ test.concurrent('Ctrl-C stops a release, and a killed agent does not', async () 
   )
   expect(eventsIn(tier)).toEqual(['start web-1'])
   await tier.signal('web-1', 'TERM')
-  expect(await next.part.exited).toBe(0)
+  expect(await next.process.exited).toBe(0)
 })

@@ -1,7 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
 import {
   ask,
@@ -12,6 +11,7 @@ import {
   untilReady,
   verdictOn,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const tagsOf = async (agent: RingAgent) =>
   (await members(agent)).find(row => row.name === agent.name)?.tags ?? {}
@@ -26,7 +26,7 @@ test('SIGHUP applies the tags of the files and keeps the tags that were set at r
     const agent = await ring.start(kind, kind, host + 1, [`-config-file=${file}`])
     await serf(agent, 'tags', '-set', 'said=over-rpc')
     write({ role: 'web', rack: 'b' })
-    agent.part.child.kill('SIGHUP')
+    agent.process.child.kill('SIGHUP')
     found[kind] = await eventually(
       () => tagsOf(agent),
       tags => tags['rack'] === 'b',
@@ -60,13 +60,13 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
   writeFileSync(path, siteTemplate(tier, '{{nobody}}'))
   await tier.signal('lb', 'HUP')
   await eventually(
-    () => balancer.part.output,
+    () => balancer.process.output,
     output => output.includes('failed to reload'),
   )
   writeFileSync(join(balancer.directory, 'muster.yaml'), 'nod: {}\n')
   await tier.signal('lb', 'HUP')
   await eventually(
-    () => balancer.part.output,
+    () => balancer.process.output,
     output => output.includes('unknown key'),
   )
   expect(file()).toContain('balance leastconn')

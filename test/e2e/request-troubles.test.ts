@@ -4,8 +4,8 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../support/drivers/site.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 
 const APPLICATION = `

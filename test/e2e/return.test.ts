@@ -1,8 +1,8 @@
 /** A balancer that leaves on purpose and comes back: nobody goes after a member that left, so that it has to be found. */
 import { connect } from 'node:net'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { loadOn, poolOf, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const NAMES = ['web-2', 'web-3', 'web-4']
 
@@ -15,7 +15,7 @@ test('a balancer that left and restarts without a join list has its whole pool b
   const backends = [2, 3, 4].map(host => tier.backend(`web-${host}`, host))
   await untilReady(first, NAMES)
   await tier.signal('lb', 'TERM')
-  await first.part.exited
+  await first.process.exited
   for (const backend of backends)
     await eventually(
       () => backend.status(),

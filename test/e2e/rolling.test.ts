@@ -7,8 +7,8 @@ import { Agent, request } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const ROUNDS = Number(process.env['ROLLING_ROUNDS'] ?? 1)
 const BALANCERS = [1, 2, 3]
@@ -146,7 +146,7 @@ test(
     for (let round = 0; round < ROUNDS; round++) {
       for (const host of BACKENDS) {
         await tier.signal(`web-${host}`, 'TERM')
-        await backends.get(host)?.part.exited
+        await backends.get(host)?.process.exited
         backends.set(host, backendOn(tier, host, cluster, stop))
         for (const one of balancers) await untilReady(one, NAMES)
       }
@@ -184,8 +184,8 @@ test('a server that stops names a frozen balancer and waits for it until the dea
       warnings.some(one => /^web is being stopped and waits for an answer from .*lb-3$/.test(one)),
     20,
   )
-  await leaving.part.exited
-  expect(leaving.part.output).toMatch(/although balancers still use it .*lb-3/)
+  await leaving.process.exited
+  expect(leaving.process.output).toMatch(/although balancers still use it .*lb-3/)
   backends.set(11, backendOn(tier, 11, cluster, stop))
   for (const one of [first, second]) await untilReady(one, NAMES)
   await load.end()

@@ -5,8 +5,9 @@
 import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/test-process.ts'
-import { ask, linesOf, Tier, untilReady, WEBAPP } from '../../lab/harness/tier.ts'
+import { programPath, WEBAPP } from '../../lab/harness/programs.ts'
+import { ask, linesOf, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 interface Directory {
   readonly name: string
@@ -397,7 +398,7 @@ beforeAll(async () => {
   writeFileSync(join(tier.directory, 'with-contenv'), WITH_CONTENV, { mode: 0o755 })
   for (const supervisor of ['s6', 'muster']) writeDirectories(join(tier.directory, supervisor))
   const env = { FROM_CONTAINER: 'yes' }
-  const s6 = tier.run('s6-svscan', [part('s6-svscan'), join(tier.directory, 's6')], {
+  const s6 = tier.run('s6-svscan', [programPath('s6-svscan'), join(tier.directory, 's6')], {
     ...env,
     S6_KEEP_ENV: '1',
   })
@@ -414,7 +415,7 @@ beforeAll(async () => {
     return services.filter(({ state }) => state === 'ready').map(({ name }) => name)
   }, areReady)
   await Promise.all([tier.signal('s6-svscan', 'TERM'), tier.signal('agent', 'TERM')])
-  await Promise.all([s6.exited, agent.part.exited])
+  await Promise.all([s6.exited, agent.process.exited])
 })
 
 afterAll(() => tier[Symbol.asyncDispose]())
@@ -439,7 +440,7 @@ function writeDirectories(root: string): void {
 async function readyUnderS6(): Promise<string[]> {
   const names = DIRECTORIES.filter(one => one.isReady !== undefined).map(({ name }) => name)
   const stat = (name: string) =>
-    tier.exec(part('s6-svstat'), '-o', 'ready', join(tier.directory, 's6', name))
+    tier.exec(programPath('s6-svstat'), '-o', 'ready', join(tier.directory, 's6', name))
   const answers = await Promise.all(names.map(stat))
   return names.filter((_, i) => answers[i] === 'true')
 }

@@ -2,8 +2,9 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Each secret contains this word. */
 const PLANTED = /PLANTED\w*/g
@@ -30,7 +31,7 @@ test('no command, log or journal shows a secret, but plan tells which ones chang
   expect(refused).toContain('balancer.extra.stats')
   const journal = join(lb.directory, 's/journal')
   const records = readdirSync(journal).map(name => readFileSync(join(journal, name), 'utf8'))
-  const all = [...outputs, refused, ...records, lb.part.output].join('\n')
+  const all = [...outputs, refused, ...records, lb.process.output].join('\n')
   expect(all).toContain('cannot reach smtp://shop:***@mail') // of the service that ends
   expect(all.match(PLANTED)).toBeNull()
 })
@@ -59,8 +60,7 @@ function start(tier: Tier, secret: string): TierAgent {
 
 /** Runs a command of `muster`. @returns everything that it prints, also errors */
 async function outputOf(tier: Tier, agent: TierAgent, ...args: string[]): Promise<string> {
-  const program = join(import.meta.dirname, '../../bin/muster')
-  const argv = [process.execPath, program, ...args, '--socket', agent.socket]
+  const argv = [process.execPath, MUSTER, ...args, '--socket', agent.socket]
   const started = tier.run(args.join('-'), argv)
   await started.exited
   return await eventually(

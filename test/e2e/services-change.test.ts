@@ -2,9 +2,9 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { serf } from '../../lab/harness/members.ts'
 import { ask, linesOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const SLOW_MS = 12_000
 
@@ -53,7 +53,7 @@ test.concurrent('after SIGUSR2 while a service drains before its replacement, th
   await using tier = await Tier.open()
   const { agent, pid, answer } = await changing(tier)
   await tier.signal('web-2', 'USR2')
-  expect(await agent.part.exited).toBe(0)
+  expect(await agent.process.exited).toBe(0)
   const record = JSON.parse(readFileSync(join(agent.directory, 's/services/web.json'), 'utf8')) as {
     pid: number
   }
@@ -76,7 +76,7 @@ test.concurrent('after SIGTERM while a service drains before its replacement, it
   const { agent, answer } = await changing(tier)
   await tier.signal('web-2', 'TERM')
   expect(await answer).toBe('a')
-  expect(await agent.part.exited).toBe(0)
+  expect(await agent.process.exited).toBe(0)
   expect(versions(tier)).toEqual(['a'])
 })
 
@@ -91,5 +91,5 @@ test.concurrent('the first SIGTERM after muster leave lets HAProxy finish its re
   await serf(balancer, 'leave')
   await tier.signal('lb', 'TERM')
   expect(await answer).toBe('a')
-  expect(await balancer.part.exited).toBe(0)
+  expect(await balancer.process.exited).toBe(0)
 })

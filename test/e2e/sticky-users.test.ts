@@ -5,7 +5,7 @@
 import { execFile } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { Agent, type IncomingMessage, request } from 'node:http'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
@@ -13,10 +13,10 @@ import { apiRequest, type HistoryPage } from '../../src/api/index.ts'
 import { Scope } from '../../src/base/index.ts'
 import { rpcSocketOf } from '../../src/api/index.ts'
 import { connectRpc, type RpcClient } from '../../src/serf/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady, WEBAPP } from '../../lab/harness/tier.ts'
+import { MUSTER, WEBAPP } from '../../lab/harness/programs.ts'
+import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const USERS = 200
 /** Requests of all users together. */
 const PER_SECOND = 300

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { connect } from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
 import { TestAuthority } from '../../lab/harness/authority.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { accountOf } from '../../src/acme/account.ts'
 import { orderCertificate } from '../../src/acme/drivers/order.ts'
 import { apiRequest, askPeer } from '../../src/api/index.ts'
@@ -55,7 +55,7 @@ function replaceInFile({ directory }: TierAgent, old: string, next: string): voi
 
 async function restart(tier: Tier, agent: TierAgent, host: number, env = {}): Promise<TierAgent> {
   await tier.ask(agent, 'handover')
-  await agent.part.exited
+  await agent.process.exited
   const next = tier.startAgain(agent.name, host, env)
   await eventually(() => next.status(), Boolean)
   return next

@@ -4,8 +4,8 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 
 const QUICK = { profile: 'local', encrypt: randomBytes(32).toString('base64') }
@@ -88,7 +88,7 @@ test.concurrent('a recorded join gets no requests, and garbage is a note', async
     chunks => chunks.length > 0,
   )
   await tier.signal('web-2', 'KILL')
-  await member.part.exited
+  await member.process.exited
   listener.close()
 
   tier.web('neighbour', 2)
@@ -119,7 +119,7 @@ test.concurrent('an agent without a ring key warns if other hosts can reach it',
   await using tier = await Tier.open()
   const agent = tier.muster('open', 1, { cluster: { bind: '0.0.0.0:0', advertise: tier.ip(1) } })
   await untilWarning(agent, 'has no ring key')
-  expect(agent.part.output).toContain('has no ring key')
+  expect(agent.process.output).toContain('has no ring key')
   expect((await apiRequest(agent.socket, 'GET /v1/why')).also).toMatchObject([{ code: 'no-ring-key' }])
   await expect(tier.ask(agent, 'doctor')).rejects.toThrow()
 })

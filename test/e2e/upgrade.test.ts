@@ -13,7 +13,7 @@ import { join, resolve } from 'node:path'
 import { connect } from 'node:tls'
 import { expect, test } from 'vitest'
 import type { Load } from '../../lab/load/index.ts'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import {
   PATIENT_CHECK,
   loadOn,
@@ -24,8 +24,8 @@ import {
   untilReady,
   verdictOn,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const MANAGERS = resolve(import.meta.dirname, '../../examples/service-managers')
 const NAMES = ['web-2', 'web-3']
 const RATES = { close: 15, 'keep-alive': 15, post: 30, websocket: 10 }
@@ -95,7 +95,7 @@ test('replacing the agents of balancer and servers by handover or kill -9 loses 
   for (const how of ['USR2', 'KILL']) {
     for (const [at, old] of [...current].entries()) {
       await tier.signal(old.name, how)
-      await old.part.exited
+      await old.process.exited
       current[at] = again(old.name)
       await untilBack(current)
       expect(await pidsOf(current)).toEqual(pids)
@@ -107,7 +107,7 @@ test('replacing the agents of balancer and servers by handover or kill -9 loses 
 test("HAProxy's program is replaced under load by the same master process, and a broken file changes nothing", async () => {
   await using tier = await Tier.open()
   const program = join(tier.directory, 'haproxy')
-  copyFileSync(part('haproxy'), program)
+  copyFileSync(programPath('haproxy'), program)
   const { agents, pids } = await standUp(tier, siteOf(tier, { haproxy: program }))
   const [lb] = agents as [TierAgent]
   const fileOf = async () => Number(await tier.exec('stat', '-L', '-c', '%i', `/proc/${pids[0]}/exe`))
@@ -183,7 +183,7 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
   await load.untilServed('web-2')
   for (const one of agents) {
     await tier.ask(one, 'handover')
-    await one.part.exited
+    await one.process.exited
   }
   const directoryOf = (name: string) => join(tier.directory, 'scan', name)
   for (const { name, directory } of agents) {
@@ -196,7 +196,7 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
     )
   }
   const agentPids = () => Promise.all(agents.map(async one => (await one.status()).pid))
-  tier.run('s6', [part('s6-svscan'), join(tier.directory, 'scan')])
+  tier.run('s6', [programPath('s6-svscan'), join(tier.directory, 'scan')])
   await untilBack(agents)
   expect(await pidsOf(agents)).toEqual(pids)
 
@@ -207,14 +207,14 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
 
   const killed = await agentPids()
   for (const one of agents) {
-    await tier.exec(part('s6-svc'), '-wR', '-r', directoryOf(one.name))
+    await tier.exec(programPath('s6-svc'), '-wR', '-r', directoryOf(one.name))
     expect(killed).not.toContain((await one.status()).pid) // it answers, because it has told s6 so
   }
   await untilBack(agents, killed)
   expect(await pidsOf(agents)).toEqual(pids)
 
   const [old] = (await agentPids()).slice(1)
-  await tier.exec(part('s6-svc'), '-t', directoryOf('web-2'))
+  await tier.exec(programPath('s6-svc'), '-t', directoryOf('web-2'))
   await untilBack(agents, [old as number])
   const [haproxy, drained, other] = await pidsOf(agents)
   expect([haproxy, other]).toEqual([pids[0], pids[2]])
@@ -230,7 +230,7 @@ test('supervisord reloads an agent, replaces it by a handover, and stops it with
   const serviceOf = async () => (await agent.status()).services[0]?.pid
   const service = await eventually(serviceOf, Boolean)
   await tier.ask(agent, 'handover')
-  await agent.part.exited
+  await agent.process.exited
   const [file, socket, log] = ['conf', 'sock', 'log'].map(end =>
     join(tier.directory, `supervisord.${end}`),
   ) as [string, string, string]
@@ -251,8 +251,8 @@ supervisor.rpcinterface_factory=supervisor.rpcinterface:make_main_rpcinterface
 serverurl=unix://${socket}
 `,
   )
-  const control = (...args: string[]) => tier.exec(part('supervisorctl'), '-c', file, ...args)
-  tier.run('supervisord', [part('supervisord'), '--nodaemon', '-c', file])
+  const control = (...args: string[]) => tier.exec(programPath('supervisorctl'), '-c', file, ...args)
+  tier.run('supervisord', [programPath('supervisord'), '--nodaemon', '-c', file])
   const first = await eventually(() => agent.status(), Boolean)
 
   await control('signal', 'HUP', 'muster')
@@ -278,7 +278,7 @@ test('the systemd unit is valid, and restarting the agent as it says loses nothi
   const text = readFileSync(join(MANAGERS, 'muster.service'), 'utf8')
   writeFileSync(unit, text.replace('/usr/bin/muster', MUSTER))
   const verified = tier.run('verify', [
-    part('systemd-analyze'),
+    programPath('systemd-analyze'),
     'verify',
     '--recursive-errors=no',
     '--man=no',
@@ -294,18 +294,18 @@ test('the systemd unit is valid, and restarting the agent as it says loses nothi
   await using load = loadOn(tier, { rates: RATES })
   await load.untilServed('web-2')
   await tier.signal('web-2', 'TERM') // systemctl restart
-  expect(await first.part.exited).toBe(0)
+  expect(await first.process.exited).toBe(0)
   const left = tier.run('left', ['kill', '-0', String(pids[1])])
   expect(await left.exited).not.toBe(0) // nothing is left in the unit's group
   const next = tier.backend('web-2', 2, { cluster: LOCAL })
   await untilBack([lb, next])
   await tier.signal('lb', 'HUP') // systemctl reload
   await eventually(
-    () => lb.part.output,
+    () => lb.process.output,
     output => output.includes('reloading configuration'),
   )
   await tier.signal('lb', 'USR2') // systemctl kill -s SIGUSR2 --kill-who=main
-  expect(await lb.part.exited).toBe(0)
+  expect(await lb.process.exited).toBe(0)
   await untilBack([tier.balancer(LOCAL, siteOf(tier)), next])
   expect((await pidsOf([lb]))[0]).toBe(pids[0])
   await expectNothingLost(tier, load)
@@ -315,9 +315,13 @@ test('the systemd unit is valid, and restarting the agent as it says loses nothi
 function makeCertificate(pem: string): void {
   const [key, crt] = [`${pem}.key`, `${pem}.crt`]
   const what = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-subj', '/CN=site']
-  execFileSync(part('openssl'), ['req', '-x509', ...what, '-keyout', key, '-out', crt, '-days', '2'], {
-    stdio: 'ignore',
-  })
+  execFileSync(
+    programPath('openssl'),
+    ['req', '-x509', ...what, '-keyout', key, '-out', crt, '-days', '2'],
+    {
+      stdio: 'ignore',
+    },
+  )
   writeFileSync(pem, readFileSync(crt, 'utf8') + readFileSync(key, 'utf8'))
 }
 

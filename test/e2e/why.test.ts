@@ -2,15 +2,15 @@
 import { execFile } from 'node:child_process'
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest, type WhyReport } from '../../src/api/index.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { serf } from '../../lab/harness/members.ts'
 import { ask, poolOf, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const LOCAL = { profile: 'local' }
 
 interface Outcome {
@@ -244,7 +244,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   ).toBe(0)
   const twin = ['-bind', `${tier.ip(19)}:7947`, '-rpc-addr', `${tier.ip(19)}:7374`, '-node', 'm13']
   const more = ['-tag', 'role=backend', ...tier.joinQuickly()]
-  tier.run('m13', [part('serf'), 'agent', ...twin, ...more], {}, 19)
+  tier.run('m13', [programPath('serf'), 'agent', ...twin, ...more], {}, 19)
   expect(await says(lb, 'm13', /^m13 is not in pool web: m18 already has \S+\.19:3000;/)).toBe(1)
   const slot = (await poolOf(lb)).find(({ name }) => name === 'm19')?.slot ?? ''
   const byHand =
@@ -599,7 +599,7 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
     '-tag=role=backend',
     ...tier.joinQuickly(),
   ]
-  tier.run('local', [part('serf'), 'agent', ...flags], {}, 1)
+  tier.run('local', [programPath('serf'), 'agent', ...flags], {}, 1)
   expect(
     await says(
       lb,

@@ -1,15 +1,16 @@
 /** Complaints of Serf's users, each shown by a real Serf agent beside ours. */
 import { randomBytes } from 'node:crypto'
 import { chmodSync, existsSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
-import { BROKEN_MS, eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
 import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
 import { linesOf } from '../../lab/harness/tier.ts'
+import { BROKEN_MS, eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const deps = { clock: systemClock, random: seededRandom(5), log: silentLog }
 
 /** A handler that notes each event of a member. */
@@ -52,13 +53,13 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
   let flaps = 0
   while (heardBy('ours', 'member-join') >= flaps) {
     expect(++flaps).toBeLessThan(FLAPS_MAX)
-    flapper.part.child.kill('SIGSTOP')
+    flapper.process.child.kill('SIGSTOP')
     await Promise.all([heard('member-failed', flaps), until(ours, 'failed')])
-    flapper.part.child.kill('SIGCONT')
+    flapper.process.child.kill('SIGCONT')
     await heard('member-join', flaps + 1) // in Serf each time, and so it would be for ever
   }
   expect((await members(ours)).find(row => row.name === 'flaps')?.status).toBe('failed') // it answers again, and has to stay
-  const detailed = new Part([
+  const detailed = new TestProcess([
     process.execPath,
     MUSTER,
     'members',
@@ -166,12 +167,12 @@ test.concurrent('a single newcomer with the same name does not shut down the old
   await using theirs = new Ring() // in the quick profile, `-join` waits only a second
   const older = await theirs.start('serf', 'twin', 1)
   const newcomer = theirs.launch('serf', 'twin', 2, ['-join', older.address]) // as it stands: this one shall end
-  expect(await Promise.all([older.part.exited, newcomer.part.exited])).toEqual([0, 0]) // Serf: both are gone
+  expect(await Promise.all([older.process.exited, newcomer.process.exited])).toEqual([0, 0]) // Serf: both are gone
 
   await using ours = new Ring()
   const first = await ours.start('muster', 'twin', 1)
-  const second = new Part([
-    part('serf'),
+  const second = new TestProcess([
+    programPath('serf'),
     'agent',
     '-node=twin',
     `-bind=${ours.addressOf(2)}`,
@@ -180,7 +181,7 @@ test.concurrent('a single newcomer with the same name does not shut down the old
   ])
   expect(await second.exited).toBe(0) // the newcomer, a real one, gives up
   await eventually(
-    () => first.part.output,
+    () => first.process.output,
     output => output.includes('no member has voted; this node keeps the name'),
   )
   const rows = await members(first)
@@ -204,12 +205,12 @@ test.concurrent('a container that returns with its old name and a new address is
     )
   const thief = await ring.start('muster', 'c', 11, [`-join=${ours.address}`])
   await eventually(
-    () => thief.part.output,
+    () => thief.process.output,
     output => output.includes('another node keeps our name'),
   )
   expect(await addressSeenBy(ours)).toEqual([`${first.address} alive`])
-  await thief.part.end('SIGKILL')
-  await first.part.end('SIGKILL')
+  await thief.process.end('SIGKILL')
+  await first.process.end('SIGKILL')
   const back = await ring.start('muster', 'c', 12, [`-join=${ours.address}`])
   await eventually(
     () => addressSeenBy(ours),
@@ -217,7 +218,7 @@ test.concurrent('a container that returns with its old name and a new address is
   )
   expect((await addressSeenBy(real))[0]).toMatch(`${first.address} `) // Serf keeps the dead one until it is reaped
   await new Promise(done => setTimeout(done, 6_000)) // the vote is over
-  expect(back.part.output).not.toContain('another node keeps our name')
+  expect(back.process.output).not.toContain('another node keeps our name')
   expect(await addressSeenBy(ours)).toEqual([`${back.address} alive`])
 })
 
@@ -244,10 +245,10 @@ test.concurrent('a cluster without its seed forms again after all members were o
       lines => ['seed', 'b'].every(name => lines.some(line => line.startsWith(`alive: ${name} `))),
       600,
     )
-    await Promise.all([...ring.agents.values()].map(agent => agent.part.end('SIGKILL')))
+    await Promise.all([...ring.agents.values()].map(agent => agent.process.end('SIGKILL')))
     const a = await ring.start(kind, 'a', 2, flags('a')) // tries b and the seed, who are not there yet
     await eventually(
-      () => a.part.output,
+      () => a.process.output,
       output =>
         /no peer from the snapshot answers yet|Failed to re-join any previously known node/.test(
           output,
@@ -272,7 +273,7 @@ test.concurrent('a monitor that was disconnected continues after the last index 
   const ours = await ring.start('muster', 'ours', 1)
   const socket = join(ring.directory, 'ours.1/r/agent.sock')
   const follow = (since: string) =>
-    new Part([
+    new TestProcess([
       process.execPath,
       MUSTER,
       'monitor',
@@ -281,14 +282,14 @@ test.concurrent('a monitor that was disconnected continues after the last index 
       '-o',
       'json',
     ])
-  const events = (monitor: Part) =>
+  const events = (monitor: TestProcess) =>
     monitor.output
       .split('\n')
       .filter(line => line.startsWith('{'))
       .map(line => JSON.parse(line) as { index: number; payload?: string })
   const send = (version: string) => serf(ours, 'event', '-coalesce=false', 'deploy', version)
   const serfMonitor = () =>
-    new Part([part('serf'), 'monitor', '-log-level=debug', `-rpc-addr=${ours.rpc}`])
+    new TestProcess([programPath('serf'), 'monitor', '-log-level=debug', `-rpc-addr=${ours.rpc}`])
   const [before, theirs] = [follow('0'), serfMonitor()]
   await eventually(
     () => theirs.output,
@@ -339,7 +340,7 @@ test.concurrent('a node that was down during a key change is named in one line b
     () => members(seed),
     rows => rows.length === 3,
   )
-  await before.part.end('SIGKILL')
+  await before.process.end('SIGKILL')
   await eventually(
     () => members(seed),
     rows => rows.some(row => row.name === 'away' && row.status === 'failed'),
@@ -356,12 +357,12 @@ test.concurrent('a node that was down during a key change is named in one line b
   const back = await away()
   const says = /encrypted with a key that this node does not have.*the same keyring file/
   await eventually(
-    () => [seed.part.output, back.part.output],
+    () => [seed.process.output, back.process.output],
     outputs => outputs.every(output => says.test(output)),
   )
-  expect(ring.agents.get('real')?.part.output).not.toMatch(/keyring file|keys -list/) // Serf: only that decrypting failed, for ever
+  expect(ring.agents.get('real')?.process.output).not.toMatch(/keyring file|keys -list/) // Serf: only that decrypting failed, for ever
   const socket = join(ring.directory, 'stays.1/r/agent.sock')
-  const doctor = new Part([process.execPath, MUSTER, 'doctor', `-socket=${socket}`])
+  const doctor = new TestProcess([process.execPath, MUSTER, 'doctor', `-socket=${socket}`])
   expect(await doctor.exited).toBe(1)
   expect(doctor.output).toContain('uses a ring key that this node does not have')
 })

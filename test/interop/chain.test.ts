@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { serf } from '../../lab/harness/members.ts'
 import {
   ask,
@@ -17,6 +16,7 @@ import {
   untilReady,
   verdictOn,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 const LOCAL = { profile: 'local' } // who has vanished is found within a second or two
@@ -30,11 +30,11 @@ test("a server that dies and one that leaves while the balancer's agent is down 
   await using load = loadOn(tier)
   await load.untilServed('web-3')
   await tier.signal('lb', 'KILL')
-  await first.part.exited
+  await first.process.exited
   load.killBegins()
   await tier.signal('web-3', 'KILL') // first, or it starts its service again
   await Promise.all([tier.signal(dying, 'KILL'), tier.signal('web-4', 'TERM')])
-  await Promise.all([backends[1]?.part.exited, backends[2]?.part.exited])
+  await Promise.all([backends[1]?.process.exited, backends[2]?.process.exited])
   load.killEnds()
   const next = tier.balancer(LOCAL, {}, PATIENT_CHECK)
   await untilReady(next, ['web-2'])

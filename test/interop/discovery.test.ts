@@ -1,19 +1,19 @@
 /** mDNS between hosts: `-discover` of both makes, on a bridge that carries multicast. */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
 import { type MemberRow } from '../../lab/harness/members.ts'
-
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Agents on hosts, asked on their hosts. */
 class Site implements AsyncDisposable {
   readonly hosts: Hosts
   readonly #directory = mkdtempSync(join(tmpdir(), 'discovery-'))
-  readonly #parts: Part[] = []
+  readonly #parts: TestProcess[] = []
 
   private constructor(hosts: Hosts) {
     this.hosts = hosts
@@ -32,16 +32,16 @@ class Site implements AsyncDisposable {
     name: string,
     host: number,
     more: { ip?: string; flags?: string[] } = {},
-  ): Part {
+  ): TestProcess {
     const { ip = this.hosts.ip(host), flags: others = [] } = more
-    const program = kind === 'serf' ? [part('serf')] : [process.execPath, MUSTER]
+    const program = kind === 'serf' ? [programPath('serf')] : [process.execPath, MUSTER]
     const flags = [`-node=${name}`, `-bind=${ip}:7946`, '-discover=shop', '-profile=local', ...others]
     flags.push('-rpc-addr=127.0.0.1:7373')
     const own = join(this.#directory, name)
     const env = { MUSTER_STATE_DIR: `${own}/s`, MUSTER_RUN_DIR: `${own}/r` }
     const pidFile = join(this.#directory, `${name}.pid`)
     const command = ['sh', '-c', 'echo $$ > "$0"; exec "$@"', pidFile, ...program, 'agent', ...flags]
-    const started = new Part([...this.hosts.enter(host), ...command], env)
+    const started = new TestProcess([...this.hosts.enter(host), ...command], env)
     this.#parts.push(started)
     return started
   }
@@ -53,7 +53,7 @@ class Site implements AsyncDisposable {
 
   /** Lists the members that are alive, as an agent on that host says. */
   async alive(host: number): Promise<string[]> {
-    const text = await this.hosts.exec(host, part('serf'), 'members', '-format=json')
+    const text = await this.hosts.exec(host, programPath('serf'), 'members', '-format=json')
     const rows = (JSON.parse(text) as { members: MemberRow[] | null }).members ?? []
     return rows
       .filter(row => row.status === 'alive')

@@ -2,8 +2,8 @@ import { describe, test } from 'vitest'
 import { Scope, seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
 import { startRemoteSerf, startSerf } from '../../src/serf/index.ts'
 import { type EnginePair, engineConformance } from '../support/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { members, Ring } from '../../lab/harness/members.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const deps = { clock: systemClock, random: seededRandom(3), log: silentLog }
 const tags = { role: 'web' }
@@ -15,7 +15,7 @@ async function embedded(scope: Scope): Promise<EnginePair> {
   }
   const [one, other] = [await start('one'), await start('other')]
   await one.join([`127.0.0.1:${other.boundPort}`])
-  return { one, other, clock: systemClock, crashOther: () => other.stop() }
+  return { one, other, crashOther: () => other.stop() }
 }
 
 async function remote(scope: Scope): Promise<EnginePair> {
@@ -33,8 +33,7 @@ async function remote(scope: Scope): Promise<EnginePair> {
   return {
     one,
     other,
-    clock: systemClock,
-    crashOther: async () => void (await second.part.end('SIGKILL')),
+    crashOther: async () => void (await second.process.end('SIGKILL')),
   }
 }
 

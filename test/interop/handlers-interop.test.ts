@@ -1,9 +1,10 @@
 import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually, part } from '../../lab/harness/test-process.ts'
+import { programPath } from '../../lab/harness/programs.ts'
 import { serf } from '../../lab/harness/members.ts'
 import { ask, linesOf, Tier } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** The usual hand-made balancer: a `server` line per member, and a reload by hand. */
 const JOIN = `#!/bin/bash
@@ -52,7 +53,7 @@ test.concurrent('the handlers of a hand-made Serf balancer add a Muster backend 
     '-event-handler',
     `member-leave,member-failed=${left}`,
   ]
-  await tier.serf('lb', 1, handlers, { DIR: tier.directory, HAPROXY: part('haproxy') })
+  await tier.serf('lb', 1, handlers, { DIR: tier.directory, HAPROXY: programPath('haproxy') })
   const backend = tier.backend('web-1', 2, { node: { tags: { role: 'backend' } } })
   const servers = () =>
     linesOf(join(tier.directory, 'haproxy.cfg')).filter(line => line.startsWith('  server'))
@@ -62,7 +63,7 @@ test.concurrent('the handlers of a hand-made Serf balancer add a Muster backend 
     name => name === 'web-1',
   )
   await tier.signal('web-1', 'TERM')
-  expect(await backend.part.exited).toBe(0)
+  expect(await backend.process.exited).toBe(0)
   await eventually(servers, lines => lines.length === 0)
 })
 

@@ -3,8 +3,8 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const newKey = () => randomBytes(16).toString('base64')
 
@@ -52,8 +52,8 @@ test.concurrent('with a grace time, Muster and Serf members that were off or fro
   const real = await ring.start('serf', 'real', 5, flags('real', join))
   const realOff = await ring.start('serf', 'real-off', 6, flags('real-off', join))
   for (const name of ['also', 'off', 'frozen', 'real', 'real-off']) await until(seed, name, 'alive')
-  for (const agent of [off, realOff]) await agent.part.end('SIGKILL')
-  for (const agent of [frozen, real]) agent.part.child.kill('SIGSTOP')
+  for (const agent of [off, realOff]) await agent.process.end('SIGKILL')
+  for (const agent of [frozen, real]) agent.process.child.kill('SIGSTOP')
   for (const name of ['off', 'frozen', 'real', 'real-off']) await until(seed, name, 'failed')
   await rotate(seed, old, fresh)
   const listed = await eventually(
@@ -63,7 +63,7 @@ test.concurrent('with a grace time, Muster and Serf members that were off or fro
   expect(listed).not.toContain(old)
   expect(readFileSync(`${fileOf('stays')}.retired`, 'utf8')).toContain(old)
 
-  for (const agent of [frozen, real]) agent.part.child.kill('SIGCONT')
+  for (const agent of [frozen, real]) agent.process.child.kill('SIGCONT')
   await ring.start('muster', 'off', 3, flags('off', join))
   await ring.start('serf', 'real-off', 6, flags('real-off', join))
   for (const name of ['off', 'frozen', 'real', 'real-off']) {
@@ -91,7 +91,7 @@ test.concurrent('the grace time survives a restart, and a member with the old ke
   await ring.start('muster', 'strict', 2, flags('strict', `-join=${seed.address}`))
   await until(seed, 'strict', 'alive')
   await rotate(seed, old, fresh)
-  await seed.part.end('SIGKILL')
+  await seed.process.end('SIGKILL')
   const again = await startSeed('10m')
   const late = (name: string, host: number, to: string) =>
     ring.start('muster', name, host, flags(name, `-join=${to}`, '-retry-interval=1s'))
@@ -104,9 +104,9 @@ test.concurrent('the grace time survives a restart, and a member with the old ke
   )
   expect(await stands(again, 'outside')).toBeUndefined()
   expect(keysOf('outside')).toEqual([old])
-  await outside.part.end('SIGKILL')
+  await outside.process.end('SIGKILL')
 
-  await again.part.end('SIGKILL')
+  await again.process.end('SIGKILL')
   const last = await startSeed('1s') // also for the key that was removed earlier
   await eventually(
     () => existsSync(`${fileOf('stays')}.retired`),
@@ -114,7 +114,7 @@ test.concurrent('the grace time survives a restart, and a member with the old ke
   )
   const tooLate = await late('too-late', 5, last.address)
   await eventually(
-    () => tooLate.part.output,
+    () => tooLate.process.output,
     output => output.includes('no peer from the join list answers yet'),
   )
   expect(await stands(last, 'too-late')).toBeUndefined()

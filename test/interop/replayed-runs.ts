@@ -2,16 +2,16 @@
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { systemClock } from '../../src/base/index.ts'
 import type { Console } from '../../src/cli/serf/console.ts'
 import { runSerf } from '../../src/cli/serf/run.ts'
-import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { type RecordedRun, recordedRuns } from './recorded-runs.ts'
 import { settled } from './settled-runs.ts'
-
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 
 /** Runs that do not come out the same, with the reason. */
 export const DIFFERENT: Readonly<Record<number, string>> = {
@@ -69,7 +69,7 @@ function asProcess(args: readonly string[]): Promise<Outcome> {
 /** Serf's own. */
 export function theirs(args: readonly string[]): Promise<Outcome> {
   return new Promise(done =>
-    execFile(part('serf'), args, (failure, stdout, stderr) => {
+    execFile(programPath('serf'), args, (failure, stdout, stderr) => {
       done({ stdout, stderr, exit: failure === null ? 0 : Number(failure.code) })
     }),
   )
@@ -84,7 +84,7 @@ function expectHelp(text: string, recorded: string): void {
 
 /** The agent that the command asks is one or the other; it must not tell them apart. */
 const programOf = (kind: 'serf' | 'muster') =>
-  kind === 'serf' ? [part('serf')] : [process.execPath, MUSTER]
+  kind === 'serf' ? [programPath('serf')] : [process.execPath, MUSTER]
 
 const asksAnAgent = ({ argv, env }: RecordedRun) =>
   argv[1] !== 'agent' && (env !== undefined || argv.some(word => word.startsWith('-rpc-addr=')))
@@ -92,7 +92,7 @@ const asksAnAgent = ({ argv, env }: RecordedRun) =>
 export function replayRuns(kind: 'serf' | 'muster', ip: string): void {
   const program = programOf(kind)
   const directory = mkdtempSync(join(tmpdir(), 'serf-cli-'))
-  const agents = new Map<string, Part>()
+  const agents = new Map<string, TestProcess>()
 
   async function startAgent(
     name: string,
@@ -105,7 +105,7 @@ export function replayRuns(kind: 'serf' | 'muster', ip: string): void {
       MUSTER_STATE_DIR: join(directory, name, 's'),
       MUSTER_RUN_DIR: join(directory, name, 'r'),
     }
-    agents.set(name, new Part([...program, 'agent', ...own, ...flags], state))
+    agents.set(name, new TestProcess([...program, 'agent', ...own, ...flags], state))
     const auth = name === 'au' ? ['-rpc-auth=sekret'] : []
     await eventually(
       () => ours(['members', `-rpc-addr=${ip}:${rpcPort}`, ...auth]),

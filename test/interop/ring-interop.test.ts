@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { type MemberRow, members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const KEY = 'AAECAwQFBgcICQoLDA0ODw=='
 type Start = readonly ['serf' | 'muster', string]
@@ -94,12 +94,14 @@ for (const { order, isEncrypted, tags } of rings) {
       statusOf(rows, 's2') === 'left' && statusOf(rows, 'm2') === 'left'
     await allAgree(ring, ['s1', 'm1'], isLeft)
     expect(
-      await Promise.all(['s2', 'm2'].map(async name => await ring.agents.get(name)?.part.exited)),
+      await Promise.all(['s2', 'm2'].map(async name => await ring.agents.get(name)?.process.exited)),
     ).toEqual([0, 0])
 
     await comeBack(ring, 'm1')
 
-    await Promise.all(['s2', 'm2'].map(async name => await ring.agents.get(name)?.part.end('SIGKILL')))
+    await Promise.all(
+      ['s2', 'm2'].map(async name => await ring.agents.get(name)?.process.end('SIGKILL')),
+    )
     const isFailed = (rows: MemberRow[]) =>
       statusOf(rows, 's2') === 'failed' && statusOf(rows, 'm2') === 'failed'
     await allAgree(ring, ['s1', 'm1'], isFailed)

@@ -4,8 +4,10 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { programPath } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
 import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const OLD = 'AAECAwQFBgcICQoLDA0ODw=='
 const NEW = 'AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8='
@@ -18,7 +20,7 @@ async function refused(
   ...rest: string[]
 ): Promise<{ said: string; code: unknown }> {
   try {
-    const { stdout } = await run(part('serf'), [command, `-rpc-addr=${agent.rpc}`, ...rest], {
+    const { stdout } = await run(programPath('serf'), [command, `-rpc-addr=${agent.rpc}`, ...rest], {
       timeout: 15_000,
     })
     return { said: stdout, code: 0 }
@@ -125,7 +127,12 @@ test.concurrent('serf rtt, reachability, info and monitor work at a Muster agent
   )
   expect(await serf(ours, 'info')).toMatch(/^\tcoordinate_resets = 0$/m)
 
-  const watching = new Part([part('serf'), 'monitor', `-rpc-addr=${ours.rpc}`, '-log-level=debug'])
+  const watching = new TestProcess([
+    programPath('serf'),
+    'monitor',
+    `-rpc-addr=${ours.rpc}`,
+    '-log-level=debug',
+  ])
   const shows = (pattern: RegExp) =>
     eventually(
       () => watching.output,

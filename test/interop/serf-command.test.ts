@@ -2,14 +2,15 @@
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 import { type RecordedRun, recordedRuns } from './recorded-runs.ts'
 import { settled } from './settled-runs.ts'
 
 const IP = '127.0.81.1'
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 const runs = recordedRuns(IP)
 const asksAnAgent = ({ argv }: RecordedRun) =>
   argv.some(word => word.startsWith(`-rpc-addr=${IP}`)) && argv[1] !== 'agent'
@@ -37,14 +38,14 @@ function serf(
       timeout: interruptAfterMs,
       killSignal: 'SIGINT' as const,
     }
-    execFile(part('serf'), args, options, (failure, stdout) => {
+    execFile(programPath('serf'), args, options, (failure, stdout) => {
       done({ stdout, exit: failure === null ? 0 : Number(failure.code ?? 1) })
     })
   })
 }
 
 const directory = mkdtempSync(join(tmpdir(), 'serf-command-'))
-const agents = new Map<string, Part>()
+const agents = new Map<string, TestProcess>()
 
 async function startAgent(
   name: string,
@@ -57,7 +58,7 @@ async function startAgent(
     MUSTER_STATE_DIR: join(directory, name, 's'),
     MUSTER_RUN_DIR: join(directory, name, 'r'),
   }
-  agents.set(name, new Part([process.execPath, MUSTER, 'agent', ...own, ...flags], state))
+  agents.set(name, new TestProcess([process.execPath, MUSTER, 'agent', ...own, ...flags], state))
   const auth = name === 'au' ? ['-rpc-auth=sekret'] : []
   await eventually(
     () => serf(['members', `-rpc-addr=${IP}:${rpcPort}`, ...auth]),

@@ -13,12 +13,13 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { Namespace } from '../../lab/harness/namespaces.ts'
-import { eventually, Part, part } from '../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
 import { type MemberRow } from '../../lab/harness/members.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const MUSTER = resolve(import.meta.dirname, '../../bin/muster')
 /** The unit file of Debian's package, wherever that was put. */
-const unit = () => resolve(part('serf'), '../../../lib/systemd/system/serf.service')
+const unit = () => resolve(programPath('serf'), '../../../lib/systemd/system/serf.service')
 const IP = '10.9.9.1'
 const RPC = [`-rpc-addr=${IP}:7373`, '-rpc-auth=sekret']
 const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
@@ -97,7 +98,7 @@ function installation(root: string): void {
     mdns: { disable_ipv6: true },
   }
   writeFileSync(join(root, 'newer.json'), JSON.stringify(newer))
-  const logger = `#!/bin/sh\nexec ${part('logger')} "$@" --no-act --socket-errors=off --stderr 2>> ${root}/syslog\n`
+  const logger = `#!/bin/sh\nexec ${programPath('logger')} "$@" --no-act --socket-errors=off --stderr 2>> ${root}/syslog\n`
   writeFileSync(join(root, 'path/logger'), logger)
   chmodSync(join(root, 'path/logger'), 0o755)
 }
@@ -125,7 +126,7 @@ test('the files, data and unit of a Serf installation start Muster unchanged, an
       MUSTER_STATE_DIR: `${root}/s`,
       MUSTER_RUN_DIR: `${root}/r`,
     }
-    const started = new Part(
+    const started = new TestProcess(
       [...namespace.enter, 'sh', '-c', WITH_PID, join(root, 'pid'), ...execStart(root)],
       env,
     )
@@ -136,8 +137,8 @@ test('the files, data and unit of a Serf installation start Muster unchanged, an
     return started
   }
   const serf = (command: string, ...argv: string[]) =>
-    namespace.exec(part('serf'), command, ...RPC, ...argv)
-  const end = async (started: Part, signal: string) => {
+    namespace.exec(programPath('serf'), command, ...RPC, ...argv)
+  const end = async (started: TestProcess, signal: string) => {
     await namespace.exec('kill', '-s', signal, readFileSync(join(root, 'pid'), 'utf8').trim())
     return await started.exited
   }
@@ -152,7 +153,7 @@ test('the files, data and unit of a Serf installation start Muster unchanged, an
     )
   const clockOf = async () => Number(/event_time = (\d+)/.exec(await serf('info'))?.[1])
   try {
-    const real = await start(part('serf'))
+    const real = await start(programPath('serf'))
     await serf('tags', '-set', 'dc=east')
     await serf('event', 'deploy')
     await handled('user deploy')
@@ -192,7 +193,7 @@ test('the files, data and unit of a Serf installation start Muster unchanged, an
     expect(await end(ours, 'INT')).toBe(0)
 
     rmSync(join(root, 'etc/serf/20-newer.json'))
-    const again = await start(part('serf'))
+    const again = await start(programPath('serf'))
     expect(await self()).toEqual([{ ...row[0], tags: { dc: 'east', zone: 'b' } }])
     await end(again, 'INT')
   } finally {

@@ -4,6 +4,7 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { Keyring } from '../../src/memberlist/index.ts'
 import { type Serf, type SerfConfig, type SerfEvent, startSerf } from '../../src/serf/index.ts'
+import { until } from '../../lab/harness/wait.ts'
 
 /**
  * Muster and real Serf agents in one cluster, on loopback. The packages `serf` and `util-linux` have to be installed; without
@@ -61,13 +62,13 @@ async function realSerf(name: string, ...args: string[]): Promise<RealAgent> {
   })
   const command = async (verb: string, ...rest: string[]) =>
     (await run(SERF, [verb, `-rpc-addr=${rpc}`, ...rest], { timeout: 15_000 })).stdout
-  await until(`serf (Debian package serf) answers: ${output}`, async () => {
+  await until(async () => {
     try {
       return (await command('members')).includes(name)
     } catch {
       return false
     }
-  })
+  }, `serf (Debian package serf) answers: ${output}`)
   return {
     at,
     rpc,
@@ -91,18 +92,6 @@ async function ours(
   return { serf, events, at: `${bind.ip}:${bind.port}` }
 }
 
-async function until(
-  what: string,
-  holds: () => boolean | Promise<boolean>,
-  withinMs = 120_000,
-): Promise<void> {
-  const deadline = Date.now() + withinMs
-  while (!(await holds())) {
-    if (Date.now() > deadline) throw new Error(`not in ${withinMs} ms: ${what}`)
-    await new Promise(resolve => setTimeout(resolve, 50))
-  }
-}
-
 const statusOf = (serf: Serf, name: string) =>
   serf.members().find(member => member.name === name)?.status
 const lineOf = async (agent: RealAgent, name: string) =>
@@ -121,12 +110,12 @@ for (const encrypted of [false, true]) {
       status: 'alive',
       tags: { dc: 'lausanne' },
     })
-    await until('tags there', async () => /alive +role=backend/.test(await lineOf(real, 'muster')))
+    await until(async () => /alive +role=backend/.test(await lineOf(real, 'muster')), 'tags there')
     await serf.setTags({ role: 'backend', 'pool.web': '3000' }, { directTo: ['real'] })
-    await until('new tags there', async () => (await lineOf(real, 'muster')).includes('pool.web=3000'))
+    await until(async () => (await lineOf(real, 'muster')).includes('pool.web=3000'), 'new tags there')
     await serf.leave()
     expect(serf.state()).toBe('left')
-    await until('left there', async () => /left/.test(await lineOf(real, 'muster')))
+    await until(async () => /left/.test(await lineOf(real, 'muster')), 'left there')
   })
 
   test(`we see the tag change of a Serf agent that joins us ${how}, and events and queries pass both ways`, async () => {
@@ -137,25 +126,27 @@ for (const encrypted of [false, true]) {
         void event.respond(Buffer.from(`hello ${Buffer.from(event.payload).toString()}`))
     })
     const join = () => real.command('join', at)
-    await until('join answered', () =>
-      join().then(
-        () => true,
-        () => false,
-      ),
+    await until(
+      () =>
+        join().then(
+          () => true,
+          () => false,
+        ),
+      'join answered',
     )
-    await until('joined here', () => statusOf(serf, 'real') === 'alive')
+    await until(() => statusOf(serf, 'real') === 'alive', 'joined here')
     await real.command('tags', '-set', 'role=web')
-    await until('tag here', () => serf.members().some(m => m.tags['role'] === 'web'))
+    await until(() => serf.members().some(m => m.tags['role'] === 'web'), 'tag here')
     await real.command('event', '-coalesce=false', 'deploy', 'v1')
-    await until('event here', () => events.some(e => e.kind === 'user' && e.name === 'deploy'))
+    await until(() => events.some(e => e.kind === 'user' && e.name === 'deploy'), 'event here')
     await serf.userEvent('reload', Buffer.from('p'), false)
-    await until('event there', () => real.output().includes('reload'))
-    await until('query answered', async () => {
+    await until(() => real.output().includes('reload'), 'event there')
+    await until(async () => {
       const text = await real.command('query', '-tag', 'role=^back', '-timeout', '1s', 'load', 'you')
       return ["Ack from 'muster'", "Response from 'muster': hello you"].every(line =>
         text.includes(line),
       )
-    })
+    }, 'query answered')
     const acks: string[] = []
     const query = await serf.query({
       name: '_serf_ping',
@@ -170,7 +161,7 @@ for (const encrypted of [false, true]) {
     expect(acks.sort()).toEqual(['muster', 'real'])
     if (!encrypted) return
     const keys = () => real.command('keys', '-list').catch(() => '') // it fails if an answer is lost
-    await until('both keys', async () => (await keys()).includes('2/2'))
+    await until(async () => (await keys()).includes('2/2'), 'both keys')
   })
 }
 
@@ -179,13 +170,13 @@ test('a Serf agent that leaves is left, a killed one is failed, and a forced out
   const joining = ['-retry-join', at, '-retry-interval', '1s'] // with -join, whoever is answered late ends
   const [leaver, victim] = [await realSerf('leaver', ...joining), await realSerf('victim', ...joining)]
   await until(
-    'both here',
     () => statusOf(serf, 'leaver') === 'alive' && statusOf(serf, 'victim') === 'alive',
+    'both here',
   )
   await leaver.command('leave')
-  await until('left here', () => statusOf(serf, 'leaver') === 'left')
+  await until(() => statusOf(serf, 'leaver') === 'left', 'left here')
   victim.child.kill('SIGKILL')
-  await until('failed here', () => statusOf(serf, 'victim') === 'failed')
+  await until(() => statusOf(serf, 'victim') === 'failed', 'failed here')
   await serf.forceLeave('victim')
   expect(statusOf(serf, 'victim')).toBe('left')
   expect(events.flatMap(e => (e.kind === 'member-failed' ? e.members.map(m => m.name) : []))).toEqual([
@@ -199,9 +190,9 @@ test('a Serf agent that forces us out while we are alive sees us alive again (re
   const third = await ours('third') // with two members a real agent tells nobody: its target counts as leaving already
   await serf.join([real.at])
   await third.serf.join([real.at])
-  await until('the third there', async () => /alive/.test(await lineOf(real, 'third')))
-  await until('seen there', async () => /alive/.test(await lineOf(real, 'muster')))
+  await until(async () => /alive/.test(await lineOf(real, 'third')), 'the third there')
+  await until(async () => /alive/.test(await lineOf(real, 'muster')), 'seen there')
   await real.command('force-leave', 'muster')
-  await until('refuted there', async () => /alive/.test(await lineOf(real, 'muster')))
+  await until(async () => /alive/.test(await lineOf(real, 'muster')), 'refuted there')
   expect(serf.local().status).toBe('alive')
 })

@@ -2,8 +2,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 type Kind = 'serf' | 'muster'
 const other = (kind: Kind): Kind => (kind === 'serf' ? 'muster' : 'serf')
@@ -43,7 +43,7 @@ for (const first of ['serf', 'muster'] as const) {
       600,
     )
     const known = await clocksOf(before)
-    await before.part.end('SIGKILL')
+    await before.process.end('SIGKILL')
 
     const heard = join(ring.directory, 'heard')
     writeFileSync(heard, '')
@@ -72,12 +72,12 @@ for (const first of ['serf', 'muster'] as const) {
     const before = await start(first, `-join=${peer.address}`)
     await alive(before, ['peer', 'keeper'])
     await serf(before, 'leave')
-    await before.part.exited
+    await before.process.exited
     expect(readFileSync(path, 'utf8')).toMatch(/^leave$/m)
     const after = await start(other(first))
     await alive(after, ['peer', 'keeper'])
     await serf(after, 'leave')
-    await after.part.exited
+    await after.process.exited
     const alone = await ring.start(first, 'keeper', 2, [`-snapshot=${path}`])
     const second = await serf(alone, 'query', '-timeout=1s', 'anybody') // time enough to join, for one who would
     expect(second).toContain('Total Acks: 1')

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { eventually } from '../../lab/harness/test-process.ts'
 import { serf } from '../../lab/harness/members.ts'
 import { askMany, readyIn, Tier } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 test.concurrent('a web server with a plain `serf agent -tag role=backend` beside it gets traffic until the agent leaves', async () => {
   await using tier = await Tier.open()

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import { part } from '../../lab/harness/test-process.ts'
+import { programPath } from '../../lab/harness/programs.ts'
 import { loadConfig } from '../../src/config/index.ts'
 
 const PACKAGING = resolve(import.meta.dirname, '../../packaging')
@@ -23,6 +23,6 @@ test("a shell can read the package's scripts", () => {
 test('the unit restricts its processes, and takes no message of a service', () => {
   const unit = resolve(PACKAGING, '../examples/service-managers/muster.service')
   // The threshold is ten times the exposure. A unit without restrictions has 9.8.
-  execFileSync(part('systemd-analyze'), ['security', '--offline=true', '--threshold=70', unit])
+  execFileSync(programPath('systemd-analyze'), ['security', '--offline=true', '--threshold=70', unit])
   expect(readFileSync(unit, 'utf8')).toMatch(/^NotifyAccess=main$/m)
 })

@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { Load } from '../../lab/load/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { WEBAPP } from '../../lab/harness/programs.ts'
 import {
   loadOn,
   PATIENT_CHECK,
@@ -16,8 +16,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-  WEBAPP,
 } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const START_S = 14
 const KEY = randomBytes(32).toString('base64')
@@ -156,9 +156,9 @@ test.concurrent('two agents that get SIGTERM at the same moment and start again 
   const site = await standUp(tier, 2)
   site.release(`sleep ${START_S}; ${RUN}`)
   await Promise.all(
-    site.webs.map(async ({ name, part }, index) => {
+    site.webs.map(async ({ name, process: agent }, index) => {
       await tier.signal(name, 'TERM')
-      await part.exited
+      await agent.exited
       tier.startAgain(name, index + 2)
     }),
   )

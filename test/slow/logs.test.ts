@@ -3,14 +3,14 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../src/cli/client/log-source.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 /** Prints its pid, a number and the time, 20 times a second. */
 const TALKER = `let n = 0; setInterval(() => console.log(process.pid, ++n, Date.now()), 50)`
 const services = { web: { command: [process.execPath, '-e', TALKER], restart: { min: '100ms' } } }
 const encrypt = Buffer.alloc(32, 7).toString('base64')
-const MUSTER = join(import.meta.dirname, '../../bin/muster')
 
 /** Follows the logs of all hosts, as an operator on this agent's host does. */
 function followLogs(tier: Tier, { socket }: TierAgent) {
@@ -69,7 +69,7 @@ test('logs -f --everywhere shows each line of three hosts within a second, and a
   console.log(`lines were shown after ${delaysMs[50]} ms (median), ${delaysMs[99]} ms (maximum)`)
 
   await tier.signal(Number(written(1).at(-1)?.split(' ')[0]), 'KILL')
-  await second.part.end('SIGKILL')
+  await second.process.end('SIGKILL')
   await hosts.cutLink(3)
   await eventually(follower.messages, text => text.includes('host-2') && text.includes('host-3'))
   await untilShown(1)

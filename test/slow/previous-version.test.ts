@@ -1,12 +1,13 @@
 /** An agent of an earlier version is replaced by one of this version under load, and back. `npm run test:upgrade` builds the earlier one. */
 import { readFileSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { AgentStatus, DrainList, HistoryPage } from '../../src/api/index.ts'
-import { eventually } from '../../lab/harness/test-process.ts'
+import { MUSTER } from '../../lab/harness/programs.ts'
 import { loadOn, Tier, type TierAgent, untilReady, verdictOn } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
-const NEW = resolve(import.meta.dirname, '../../bin/muster')
+const NEW = MUSTER
 const OLD = process.env['OLD_AGENT'] ?? ''
 const CLUSTER = { profile: 'local' }
 const RATES = { close: 15, 'keep-alive': 15, post: 30, websocket: 10 }
@@ -62,11 +63,11 @@ test('an old agent is replaced by a new one under load, and back, and everything
   await load.untilServed('web-2')
   for (const program of [NEW, OLD]) {
     await tier.ask(lb, 'handover')
-    expect(await lb.part.exited).toBe(0)
+    expect(await lb.process.exited).toBe(0)
     lb = balancerOf(tier, program, '12s')
     for (const [at, host] of [2, 3].entries()) {
       await tier.ask(backends[at] as TierAgent, 'handover')
-      await backends[at]?.part.exited
+      await backends[at]?.process.exited
       backends[at] = backendOf(tier, program, host)
     }
     await untilReady(lb, NAMES)
@@ -102,8 +103,8 @@ test('services stop and start again without loss while their balancer has the ot
     await load.untilServed('web-2')
     expect(await tier.ask(lb, 'why', 'web-2')).toContain('web-2 takes traffic in pool web')
     await tier.signal('web-2', 'TERM')
-    expect(await backends[0]?.part.exited).toBe(0)
-    expect(backends[0]?.part.output).not.toMatch(
+    expect(await backends[0]?.process.exited).toBe(0)
+    expect(backends[0]?.process.output).not.toMatch(
       /still use (the service|it)|could not be asked|cannot ask the balancers/,
     )
     const again = backendOf(tier, backend, 2)
@@ -114,7 +115,7 @@ test('services stop and start again without loss while their balancer has the ot
     })
     for (const one of [again, backends[1], lb]) {
       await tier.signal((one as TierAgent).name, 'TERM')
-      await one?.part.exited
+      await one?.process.exited
     }
   }
 })

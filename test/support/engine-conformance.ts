@@ -1,11 +1,11 @@
-import { assert, type Clock, sleep } from '../../src/base/index.ts'
+import { assert, sleep, systemClock } from '../../src/base/index.ts'
 import type { Engine, SerfEvent, SerfMember } from '../../src/serf/index.ts'
+import { until } from '../../lab/harness/wait.ts'
 
-/** Two engines that know each other, both with the tag `role=web`, and a clock for timeouts. */
+/** Two engines that know each other, both with the tag `role=web`. */
 export interface EnginePair {
   readonly one: Engine
   readonly other: Engine
-  readonly clock: Clock
   /** Ends the agent behind `other` without a leave, as a crash does. */
   readonly crashOther: () => Promise<void>
 }
@@ -17,8 +17,6 @@ export interface ConformanceCase {
 }
 
 /** Longer than Serf's suspicion in a cluster of two plus its coalesce period. */
-const TIMEOUT_MS = 30_000
-const POLL_MS = 20
 
 /** The tests that every engine must pass. */
 export const engineConformance: readonly ConformanceCase[] = [
@@ -35,40 +33,38 @@ export const engineConformance: readonly ConformanceCase[] = [
   { title: 'stopping twice is stopping once', run: stopsOnce },
 ]
 
-async function seesBoth({ one, other, clock }: EnginePair): Promise<void> {
+async function seesBoth({ one, other }: EnginePair): Promise<void> {
   for (const engine of [one, other]) {
     assert(engine.state() === 'alive', 'an engine that runs is alive')
     assert(engine.tags()['role'] === 'web', 'own tags hold')
     const isComplete = ({ status, tags }: SerfMember) => status === 'alive' && tags['role'] === 'web'
     await until(
-      clock,
-      'both are alive, with their tags',
       () => engine.members().filter(isComplete).length === 2,
+      'both are alive, with their tags',
     )
   }
 }
 
-async function tagsTravel({ one, other, clock }: EnginePair): Promise<void> {
+async function tagsTravel({ one, other }: EnginePair): Promise<void> {
   let changes = 0
   const ends = [one, other].map(engine => engine.onChange(() => void changes++))
   await one.setTags({ role: 'web', 'pool.web': '3000' }, { directTo: [other.local().name] })
-  await until(clock, 'the new tag is seen', () => tagsOf(other, one)['pool.web'] === '3000')
+  await until(() => tagsOf(other, one)['pool.web'] === '3000', 'the new tag is seen')
   await one.setTags({ 'pool.web': '' })
   await until(
-    clock,
-    'a tag is gone',
     () => !('role' in tagsOf(other, one)) && tagsOf(other, one)['pool.web'] === '',
+    'a tag is gone',
   )
   assert(changes >= 2, 'changes are told')
   for (const end of ends) end()
 }
 
-async function eventsArrive({ one, other, clock }: EnginePair): Promise<void> {
+async function eventsArrive({ one, other }: EnginePair): Promise<void> {
   const seen: SerfEvent[] = []
   const end = other.onEvent(event => void seen.push(event))
   await one.userEvent('deploy', Buffer.from('v1'), false)
-  await until(clock, 'the event is there', () => seen.some(event => event.kind === 'user'))
-  await sleep(clock, 500) // gossip sends it several times
+  await until(() => seen.some(event => event.kind === 'user'), 'the event is there')
+  await sleep(systemClock, 500) // gossip sends it several times
   const [event, ...more] = seen.filter(event => event.kind === 'user')
   assert(
     event?.name === 'deploy' && Buffer.from(event.payload).toString() === 'v1',
@@ -100,27 +96,25 @@ async function joinReports({ one }: EnginePair): Promise<void> {
   assert(contacted === 0 && errors.length > 0, 'who did not answer is in the result')
 }
 
-async function leaveTakesOut({ one, other, clock }: EnginePair): Promise<void> {
+async function leaveTakesOut({ one, other }: EnginePair): Promise<void> {
   const { name } = other.local()
   await other.leave()
   const isOut = () =>
     one
       .members()
       .every(member => member.name !== name || member.status !== 'alive' || !('role' in member.tags))
-  await until(clock, 'its tags are gone, or it is', isOut)
+  await until(isOut, 'its tags are gone, or it is')
 }
 
-async function crashFails({ one, other, clock, crashOther }: EnginePair): Promise<void> {
+async function crashFails({ one, other, crashOther }: EnginePair): Promise<void> {
   const { name } = other.local()
   const failed: string[] = []
   const end = one.onEvent(event => {
     if (event.kind === 'member-failed') failed.push(...event.members.map(member => member.name))
   })
   await crashOther()
-  await until(clock, 'it is failed', () =>
-    one.members().some(m => m.name === name && m.status === 'failed'),
-  )
-  await until(clock, 'the event came', () => failed.length > 0)
+  await until(() => one.members().some(m => m.name === name && m.status === 'failed'), 'it is failed')
+  await until(() => failed.length > 0, 'the event came')
   assert(failed.join() === name, 'it is told once')
   end()
 }
@@ -133,12 +127,4 @@ async function stopsOnce({ one }: EnginePair): Promise<void> {
 function tagsOf(viewer: Engine, subject: Engine): Readonly<Record<string, string>> {
   const { name } = subject.local()
   return viewer.members().find(member => member.name === name)?.tags ?? {}
-}
-
-async function until(clock: Clock, condition: string, holds: () => boolean): Promise<void> {
-  const deadlineMs = clock.nowMs() + TIMEOUT_MS
-  while (!holds()) {
-    assert(clock.nowMs() < deadlineMs, `in time: ${condition}`)
-    await sleep(clock, POLL_MS)
-  }
 }

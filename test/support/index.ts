@@ -3,7 +3,7 @@
  * passes.
  */
 export { classicTemplate, type ClassicTemplate } from '../../lab/harness/classic-template.ts'
-export { endAll, endings, freshPort, get, rig, type Rig, until, web } from './drivers/haproxy-rig.ts'
+export { endAll, endings, freshPort, get, rig, type Rig, web } from './drivers/haproxy-rig.ts'
 export { spawnSupervise } from './drivers/spawn-supervise.ts'
 export { VirtualClock } from '../../lab/simulator/index.ts'
 export { type ConformanceCase, engineConformance, type EnginePair } from './engine-conformance.ts'

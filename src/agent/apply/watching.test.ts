@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { ApplyReport } from '../../api/index.ts'
 import { type Clock, Scope, silentLog, systemClock } from '../../base/index.ts'
-import { until } from '../../../test/support/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { startWatching } from './watching.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 /** Looks two hundred times a second. */
 const quick: Clock = { ...systemClock, after: (_delayMs, fn) => systemClock.after(5, fn) }

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Scope, seededRandom, silentLog, systemClock } from '../../base/index.ts'
 import { makeServiceSpec, startSupervisor } from '../../supervisor/index.ts'
-import { until } from '../../../test/support/index.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
 import { copyAccessLog } from './copy-access-log.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 test('the copy of the access log has each line once, although logrotate moves the file and the agent restarts', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'copy-'))

@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { open, send } from '../../../lab/harness/keys.ts'
 import type { ReportEvent } from '../report.ts'
-import { eventually } from '../../../lab/harness/test-process.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 import type { ApiBackend } from '../status.ts'
 import { Streams } from './streams.ts'
 

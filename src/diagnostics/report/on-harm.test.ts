@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../lab/simulator/index.ts'
-import { eventually } from '../../../lab/harness/test-process.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 import type { Harm } from '../../api/index.ts'
 import { silentLog } from '../../base/index.ts'
 import type { CommandEntry } from '../../journal/index.ts'

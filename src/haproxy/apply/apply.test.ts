@@ -17,12 +17,12 @@ import {
   endAll,
   endings,
   get,
-  rig,
   type Rig,
-  until,
+  rig,
   web,
 } from '../../../test/support/index.ts'
 import { poolsOf } from '../../../test/support/balancer-settings.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

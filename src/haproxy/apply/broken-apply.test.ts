@@ -9,8 +9,9 @@ import { RuntimeSocketError, UnknownReplyError } from '../config/errors.ts'
 import type { Balancer } from '../balancer.ts'
 import type { BalancerConfig } from '../config/config.ts'
 import type { WantedServer } from '../../pool/index.ts'
-import { endAll, get, rig, type Rig, until, web } from '../../../test/support/index.ts'
+import { endAll, get, type Rig, rig, web } from '../../../test/support/index.ts'
 import { poolsOf } from '../../../test/support/balancer-settings.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -3,7 +3,8 @@ import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { ReloadFailedError } from '../config/errors.ts'
-import { endAll, rig, until } from '../../../test/support/index.ts'
+import { endAll, rig } from '../../../test/support/index.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

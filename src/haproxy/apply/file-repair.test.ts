@@ -2,7 +2,8 @@ import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import type { Balancer } from '../balancer.ts'
-import { classicTemplate, endAll, get, rig, type Rig, until, web } from '../../../test/support/index.ts'
+import { classicTemplate, endAll, get, type Rig, rig, web } from '../../../test/support/index.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -9,7 +9,8 @@ import { openRuntimeSession } from '../drivers/runtime-socket.ts'
 import { parseStructure, serverLines } from '../file/config-structure.ts'
 import type { Receipt } from './receipts.ts'
 import { parseServersState } from '../runtime/commands.ts'
-import { endAll, freshPort, rig, until, web } from '../../../test/support/index.ts'
+import { endAll, freshPort, rig, web } from '../../../test/support/index.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -1,8 +1,9 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, get, rig, until, web } from '../../../test/support/index.ts'
+import { endAll, get, rig, web } from '../../../test/support/index.ts'
 import { settingsOf } from '../../../test/support/balancer-settings.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

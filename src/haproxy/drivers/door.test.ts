@@ -7,10 +7,11 @@ import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock } from '../../base/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
-import { endAll, endings, freshPort, rig, until } from '../../../test/support/index.ts'
+import { endAll, endings, freshPort, rig } from '../../../test/support/index.ts'
 import { Door, type DoorPool, type ServingPools } from './door.ts'
 import { frontendsOf, poolsOf } from '../../../test/support/balancer-settings.ts'
 import { servingIn, workerOf } from './queries.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

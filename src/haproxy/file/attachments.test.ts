@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Clock } from '../../base/index.ts'
-import { classicTemplate, endAll, rig, until } from '../../../test/support/index.ts'
+import { classicTemplate, endAll, rig } from '../../../test/support/index.ts'
 import {
   attachmentChanges,
   parseEntries,
@@ -16,6 +16,7 @@ import { parseStructure } from './config-structure.ts'
 import { readAttachments } from '../drivers/files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { AttachedFiles } from '../apply/attached-files.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 let directory = ''
 beforeEach(async () => {

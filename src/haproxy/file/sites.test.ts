@@ -11,8 +11,9 @@ import { openRuntimeSession } from '../drivers/runtime-socket.ts'
 import type { Balancer } from '../balancer.ts'
 import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import type { WantedServer } from '../../pool/index.ts'
-import { endAll, endings, freshPort, rig, until, web } from '../../../test/support/index.ts'
+import { endAll, endings, freshPort, rig, web } from '../../../test/support/index.ts'
 import { frontendsOf, poolsOf } from '../../../test/support/balancer-settings.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

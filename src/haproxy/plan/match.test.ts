@@ -1,6 +1,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { poolsOf } from '../../../test/support/balancer-settings.ts'
-import { endAll, get, rig, until, web } from '../../../test/support/index.ts'
+import { endAll, get, rig, web } from '../../../test/support/index.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

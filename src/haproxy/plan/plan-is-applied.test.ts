@@ -9,7 +9,8 @@ import type { Preview } from '../apply/reconciler.ts'
 import type { Receipt } from '../apply/receipts.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { PlanStaleError } from '../config/errors.ts'
-import { endAll, rig, type Rig, until, web } from '../../../test/support/index.ts'
+import { endAll, rig, type Rig, web } from '../../../test/support/index.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 

@@ -1,25 +1,25 @@
-/** A real ring under load whose servers can get faults: the balancer `lb`, and `web-1` to `web-3`. */
+/** A tier under load whose servers can get faults: the balancer `lb`, and `web-1` to `web-3`. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Load } from '../../../lab/load/index.ts'
 import { type Browser, openPage, type Page } from '../../../lab/harness/browser.ts'
 import { Hosts } from '../../../lab/harness/hosts.ts'
-import { eventually } from '../../../lab/harness/test-process.ts'
+import { WEBAPP } from '../../../lab/harness/programs.ts'
 import {
   loadOn,
   type MusterConfig,
   Tier,
   type TierAgent,
   untilReady,
-  WEBAPP,
 } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 import { apiRequest, type Verdict } from '../../../src/api/index.ts'
 
 export const SERVERS = ['web-1', 'web-2', 'web-3'] as const
 export type ServerName = (typeof SERVERS)[number]
 const ENCRYPT = 'c2l4dGVlbiBieXRlIGtleQ=='
 
-export interface RingOptions {
+export interface ShopOptions {
   /** Settings of the pool `web`. */
   readonly pool?: object
   readonly config?: (tier: Tier) => MusterConfig
@@ -27,7 +27,7 @@ export interface RingOptions {
   readonly hasSmallDisk?: boolean
 }
 
-export class Ring implements AsyncDisposable {
+export class Shop implements AsyncDisposable {
   readonly hosts: Hosts
   readonly tier: Tier
   lb!: TierAgent
@@ -39,14 +39,14 @@ export class Ring implements AsyncDisposable {
     this.tier = tier
   }
 
-  static async open(options: RingOptions = {}): Promise<Ring> {
+  static async open(options: ShopOptions = {}): Promise<Shop> {
     const hosts = await Hosts.open([1, 2, 3, 4])
-    const ring = new Ring(hosts, await Tier.open(hosts))
-    await ring.#start(options).catch(async (failure: unknown) => {
-      await ring[Symbol.asyncDispose]()
+    const shop = new Shop(hosts, await Tier.open(hosts))
+    await shop.#start(options).catch(async (failure: unknown) => {
+      await shop[Symbol.asyncDispose]()
       throw failure
     })
-    return ring
+    return shop
   }
 
   hostOf(server: ServerName): number {
@@ -94,7 +94,7 @@ export class Ring implements AsyncDisposable {
     await stopped
   }
 
-  async #start({ pool, config, hasSmallDisk }: RingOptions): Promise<void> {
+  async #start({ pool, config, hasSmallDisk }: ShopOptions): Promise<void> {
     const { tier, hosts } = this
     if (hasSmallDisk) {
       mkdirSync(join(tier.directory, 'lb/s'), { recursive: true })

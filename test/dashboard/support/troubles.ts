@@ -3,14 +3,14 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
-import { eventually } from '../../../lab/harness/test-process.ts'
 import { loadOn } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 import type { Harm } from '../../../src/api/index.ts'
-import { type Ring, type RingOptions, type ServerName, SERVERS } from './shop.ts'
+import { type Shop, type ShopOptions, type ServerName, SERVERS } from './shop.ts'
 
-export interface Trouble extends RingOptions {
+export interface Trouble extends ShopOptions {
   /** Starts the trouble. */
-  readonly cause: (ring: Ring) => Promise<unknown> | void
+  readonly cause: (shop: Shop) => Promise<unknown> | void
   readonly headline: RegExp
   readonly detail?: RegExp
   /** Absent: `reserve`, or `users` if enough requests have failed. */
@@ -18,29 +18,29 @@ export interface Trouble extends RingOptions {
   /** The step that the page advises. */
   readonly next?: RegExp
   /** Checks an effect on users that the ring's own load cannot see. @returns the result in words */
-  readonly confirm?: (ring: Ring) => Promise<string>
+  readonly confirm?: (shop: Shop) => Promise<string>
   /** True if the trouble ends by itself within seconds. */
   readonly isShort?: boolean
   /** The time until the headline names web-2. */
   readonly withinMs?: number
 }
 
-const signal = async (ring: Ring, name: string) => ring.tier.signal(await ring.pidOf('web-2'), name)
+const signal = async (shop: Shop, name: string) => shop.tier.signal(await shop.pidOf('web-2'), name)
 const fault =
   (name: string, servers: readonly ServerName[] = ['web-2']) =>
-  (ring: Ring) => {
-    for (const server of servers) ring.setFault(server, name)
+  (shop: Shop) => {
+    for (const server of servers) shop.setFault(server, name)
   }
 /** A fault that only a new process has. */
-const startWith = (name: string) => async (ring: Ring) => {
-  ring.setFault('web-2', name)
-  await ring.tier.ask(ring.agents['web-2'], 'restart', 'web', '--no-wait')
+const startWith = (name: string) => async (shop: Shop) => {
+  shop.setFault('web-2', name)
+  await shop.tier.ask(shop.agents['web-2'], 'restart', 'web', '--no-wait')
 }
-const drain = (ring: Ring, server: string, ...flags: string[]) =>
-  ring.tier.ask(ring.lb, 'drain', server, ...flags)
+const drain = (shop: Shop, server: string, ...flags: string[]) =>
+  shop.tier.ask(shop.lb, 'drain', server, ...flags)
 
 /** All requests over HTTPS fail because of the certificate's date. A client that ignores it loses none. */
-async function confirmExpiry({ tier, hosts }: Ring): Promise<string> {
+async function confirmExpiry({ tier, hosts }: Shop): Promise<string> {
   const statsOf = async (insecure: boolean) => {
     await using load = loadOn(tier, { url: `https://${hosts.siteIp}:8443/`, insecure })
     await eventually(
@@ -58,7 +58,7 @@ async function confirmExpiry({ tier, hosts }: Ring): Promise<string> {
 
 export const TROUBLES: Readonly<Record<string, Trouble>> = {
   'process killed': {
-    cause: ring => signal(ring, 'KILL'),
+    cause: shop => signal(shop, 'KILL'),
     headline: /web-2 crashed\./,
     detail: /SIGKILL/,
     isShort: true,
@@ -76,7 +76,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     detail: /out of memory/,
   },
   frozen: {
-    cause: ring => signal(ring, 'STOP'),
+    cause: shop => signal(shop, 'STOP'),
     headline: /web-2 is frozen\./,
     next: /on web-2\. kill -CONT \d+$/,
     withinMs: 4_000,
@@ -104,17 +104,17 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     harm: 'users',
   },
   'host cut off': {
-    cause: ring => ring.hosts.cutLink(3),
+    cause: shop => shop.hosts.cutLink(3),
     headline: /web-2 does not answer\./,
     withinMs: 4_000,
   },
   'agent killed': {
-    cause: ring => ring.tier.signal('web-2', 'KILL'),
+    cause: shop => shop.tier.signal('web-2', 'KILL'),
     headline: /The agent of web-2 does not answer\./,
   },
   'HAProxy killed': {
-    cause: async ring =>
-      ring.tier.signal((await ring.lb.status()).balancer?.haproxy.pid as number, 'KILL'),
+    cause: async shop =>
+      shop.tier.signal((await shop.lb.status()).balancer?.haproxy.pid as number, 'KILL'),
     headline: /No request gets through\. HAProxy on lb is down\./,
     isShort: true,
     harm: 'users',
@@ -134,16 +134,16 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
   },
   'disk full': {
     hasSmallDisk: true,
-    cause: async ring => {
-      await ring.tier.exec('sh', '-c', `cat /dev/zero > ${ring.lb.directory}/s/full; true`)
+    cause: async shop => {
+      await shop.tier.exec('sh', '-c', `cat /dev/zero > ${shop.lb.directory}/s/full; true`)
       // The journal needs a new block of the disk only after some records.
       for (let i = 0; i < 4; i++)
-        await ring.tier.exec(
+        await shop.tier.exec(
           process.execPath,
-          ring.tier.program,
+          shop.tier.program,
           'tags',
           '--socket',
-          ring.agents['web-1'].socket,
+          shop.agents['web-1'].socket,
           '--set',
           `x=${String(i).repeat(400)}`,
         )
@@ -151,14 +151,14 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     headline: /The disk of lb is full or read-only\./,
   },
   drained: {
-    cause: ring => drain(ring, 'web-2', '--reason', 'new disk'),
+    cause: shop => drain(shop, 'web-2', '--reason', 'new disk'),
     headline: /^All is well\.$/,
     detail: /web-2 is drained on purpose/,
     harm: 'none',
   },
   'last server drained': {
-    cause: async ring => {
-      for (const server of SERVERS) await drain(ring, server, '--force', '--reason', 'a test')
+    cause: async shop => {
+      for (const server of SERVERS) await drain(shop, server, '--force', '--reason', 'a test')
     },
     headline: /Users get no answer\..* Pool web has no server\./, // requests do not wait for a planned stop
     detail: /drained by/,
@@ -190,11 +190,11 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     harm: 'users',
   },
   'ring split': {
-    cause: ring => Promise.all([3, 4].map(host => ring.hosts.cutLink(host, ['gossip']))),
+    cause: shop => Promise.all([3, 4].map(host => shop.hosts.cutLink(host, ['gossip']))),
     headline: /lb is probably cut off from other hosts\./,
   },
   'this agent alone': {
-    cause: ring => ring.hosts.cutLink(1, ['gossip']),
+    cause: shop => shop.hosts.cutLink(1, ['gossip']),
     headline: /lb hears no other host\./,
   },
 }

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { eventually } from '../../../lab/harness/test-process.ts'
 import { Tier } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 
 interface Garbage {
   readonly path: RegExp
@@ -57,6 +57,6 @@ test('an engine that answers garbage gives a sentence, and the agent goes on', a
   const { services } = await untilStatus(/^ready/)
   expect(services[1]).toMatchObject({ state: 'ready', restarts: 0 })
   await tier.signal('a', 'TERM')
-  expect(await agent.part.exited).toBe(0)
-  expect(agent.part.output).not.toContain('a bug')
+  expect(await agent.process.exited).toBe(0)
+  expect(agent.process.output).not.toContain('a bug')
 })

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { eventually } from '../../../lab/harness/test-process.ts'
 import { Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 import { apiRequest } from '../../../src/api/index.ts'
 
 /** Starts a site as its owner would. Its page is its name. */
@@ -89,7 +89,7 @@ test('a container gets requests as its labels say, until it stops', async () => 
   // A new agent goes on with the same sites and servers.
   writeFileSync(file, unchanged)
   await tier.signal('lb', 'KILL')
-  await balancer.part.exited
+  await balancer.process.exited
   balancer = tier.startAgain('lb', 1)
   await untilReady(balancer, ['lb'])
   expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)

@@ -7,7 +7,7 @@ import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import type { Load } from '../../../lab/load/index.ts'
 import { Loopback } from '../../../lab/harness/namespaces.ts'
-import { eventually } from '../../../lab/harness/test-process.ts'
+import { WEBAPP } from '../../../lab/harness/programs.ts'
 import {
   loadOn,
   PATIENT_CHECK,
@@ -15,8 +15,8 @@ import {
   type TierAgent,
   untilReady,
   verdictOn,
-  WEBAPP,
 } from '../../../lab/harness/tier.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 import { apiRequest } from '../../../src/api/index.ts'
 
 /** `npm run test:deploys` does 20. */
@@ -68,7 +68,7 @@ test('the only container of a site loses no request when it is replaced, or when
   expect(services).toContainEqual(expect.objectContaining({ name: 'web', version: IMAGE }))
 
   await tier.ask(web, 'handover')
-  await web.part.exited
+  await web.process.exited
   docker.kill('SIGSTOP')
   const next = tier.startAgain('web-2', 2)
   const status = await eventually(() => next.status(), Boolean).finally(() => docker.kill('SIGCONT'))
@@ -148,7 +148,7 @@ test('a service without an image, memory or a free port says so, and starts when
     id => id !== '' && id !== removed,
   )
   await tier.signal('a', 'TERM')
-  await agent.part.exited
+  await agent.process.exited
   expect(containers()).toEqual([])
 })
 
@@ -173,7 +173,7 @@ test('muster plan says whether the old container stops before the new one starts
   expect(plan).toMatch(/second: replaced.*stops first: its port is fixed/)
   expect(plan).toMatch(/fixed: replaced.*stops first: its port is fixed/)
   await tier.signal('a', 'TERM')
-  await agent.part.exited
+  await agent.process.exited
 })
 
 test('with pull_policy always, a registry that is down stops a new version, but not the start of the host', async () => {
@@ -195,7 +195,7 @@ test('with pull_policy always, a registry that is down stops a new version, but 
   await tier.ask(agent, 'apply')
   await eventually(containers, ids => ids.length === 1 && ids[0] !== old)
   await tier.signal('a', 'TERM')
-  await agent.part.exited
+  await agent.process.exited
 })
 
 test('the release of a container service runs in a container of its own, beside the instance and without its port', async () => {
@@ -220,7 +220,7 @@ test('the release of a container service runs in a container of its own, beside 
     /migrating\n.*is done/,
   )
   await tier.signal('web-2', 'TERM')
-  await agent.part.exited
+  await agent.process.exited
   await eventually(
     () => docker.docker('ps -aq --filter name=web.release').trim(),
     ids => ids === '',

@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { balancer } from '../../../src/haproxy/config/schema.ts'
 import { filesOf } from '../../../src/haproxy/index.ts'
 import { importFile, type SourceFile } from '../../../src/import/index.ts'
-import { part } from '../../../lab/harness/test-process.ts'
+import { programPath } from '../../../lab/harness/programs.ts'
 import { CONFIGS, expectationsOf, Site } from './site.ts'
 
 /** Returns the file that HAProxy gets while each pool has one member. */
@@ -27,7 +27,7 @@ test('HAProxy accepts all imported files, with a member in each pool', async () 
     if (refusal !== undefined) return ''
     const path = join(site.directory, basename(file.path))
     writeFileSync(path, `${QUICK}${await renderImported(file)}`)
-    const { status, output } = await site.run([part('haproxy'), '-W', '-c', '-f', path], env)
+    const { status, output } = await site.run([programPath('haproxy'), '-W', '-c', '-f', path], env)
     return status === 0 ? '' : `${path}: ${output}`
   }
   expect((await Promise.all(CONFIGS.map(check))).filter(Boolean)).toEqual([])

@@ -2,7 +2,7 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { Namespace } from '../../../lab/harness/namespaces.ts'
-import { Part } from '../../../lab/harness/test-process.ts'
+import { TestProcess } from '../../../lab/harness/test-process.ts'
 
 /** The haproxy.cfg files in this directory. On a `Site`, they are in `/etc/haproxy`. */
 export const CONFIGS = readdirSync(import.meta.dirname)
@@ -55,7 +55,7 @@ mkdir -p /etc/haproxy && mount --bind "$0" /etc/haproxy && mount --bind "$0/host
 export class Site implements AsyncDisposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'import-'))
   readonly #namespace: Namespace
-  readonly #parts: Part[] = []
+  readonly #parts: TestProcess[] = []
 
   private constructor(namespace: Namespace) {
     this.#namespace = namespace
@@ -74,9 +74,9 @@ export class Site implements AsyncDisposable {
     command: readonly string[],
     env: Readonly<Record<string, string>> = {},
     host: 'balancer' | 'servers' = 'balancer',
-  ): Part {
+  ): TestProcess {
     const enter = host === 'servers' ? ['nsenter', `--net=${join(this.directory, 'net')}`, '--'] : []
-    const started = new Part([...this.#namespace.enter, ...enter, ...command], env)
+    const started = new TestProcess([...this.#namespace.enter, ...enter, ...command], env)
     this.#parts.push(started)
     return started
   }

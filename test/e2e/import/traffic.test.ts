@@ -3,13 +3,13 @@
  * answer the same requests in the same way. Then a new member gets traffic. `npm run test:import`
  */
 import { readFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { parse } from 'yaml'
-import { eventually, part } from '../../../lab/harness/test-process.ts'
+import { MUSTER, programPath } from '../../../lab/harness/programs.ts'
+import { eventually } from '../../../lab/harness/wait.ts'
 import { CONFIGS, expectationsOf, Site } from './site.ts'
 
-const MUSTER = [process.execPath, resolve(import.meta.dirname, '../../../bin/muster')]
 /** The address of the new member. Like all addresses of its host, it has web servers. */
 const NEW = '10.0.1.99'
 /** Sends each request so often that all servers of a backend answer. */
@@ -45,7 +45,7 @@ async function startServers(site: Site): Promise<void> {
 function startMuster(site: Site, directory: string, env: Readonly<Record<string, string>>) {
   const file = join(directory, 'muster.yaml')
   const places = ['-bind', '10.0.0.1', '-state-dir', join(directory, 's')]
-  site.start([...MUSTER, 'agent', '-f', file, '-node', 'lb', ...places], env)
+  site.start([process.execPath, MUSTER, 'agent', '-f', file, '-node', 'lb', ...places], env)
   return parse(readFileSync(file, 'utf8'))
 }
 
@@ -55,12 +55,15 @@ test.concurrent.for(CONFIGS)(
     const { env, requests, member, refusal } = expectationsOf(text)
     await using site = await Site.open()
     const directory = join(site.directory, 'muster')
-    const { status, output } = await site.run([...MUSTER, 'import', path, '-d', directory], env)
+    const { status, output } = await site.run(
+      [process.execPath, MUSTER, 'import', path, '-d', directory],
+      env,
+    )
     expect(output).toContain(refusal ?? 'Wrote ')
     expect(status).toBe(refusal === undefined ? 0 : 1)
     if (refusal !== undefined) return
     await startServers(site)
-    site.start([part('haproxy'), '-W', '-db', '-f', path, '-p', '/run/stock.pid'], env)
+    site.start([programPath('haproxy'), '-W', '-db', '-f', path, '-p', '/run/stock.pid'], env)
     await until(site, true, requests[0])
     const before = await ask(site, requests)
     await site.run(['sh', '-c', 'kill $(cat /run/stock.pid)'])
@@ -73,7 +76,18 @@ test.concurrent.for(CONFIGS)(
     const [pool = '', request = ''] = member ?? []
     const tag = `pool.${pool}=${balancer.pools[pool].port ?? 3000}`
     const joining = ['-encrypt', cluster.encrypt, '-retry-join', '10.0.0.1', '-retry-interval', '1s']
-    const serf = [part('serf'), 'agent', '-node', 'new', '-bind', NEW, '-tag', tag, '-profile', 'local']
+    const serf = [
+      programPath('serf'),
+      'agent',
+      '-node',
+      'new',
+      '-bind',
+      NEW,
+      '-tag',
+      tag,
+      '-profile',
+      'local',
+    ]
     site.start([...serf, ...joining], {}, 'servers')
     await eventually(
       () => ask(site, [request]),

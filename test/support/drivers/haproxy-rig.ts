@@ -120,16 +120,3 @@ export function get(port: number, method = 'GET'): Promise<{ status: number; bod
     outgoing.end()
   })
 }
-
-/** Time limit for waiting. Only a broken program needs longer, even on a busy machine. */
-const BROKEN_MS = 60_000
-
-/** Waits until `isSo` returns true. @returns how long it took, in milliseconds */
-export async function until(isSo: () => boolean | Promise<boolean>): Promise<number> {
-  const startMs = performance.now()
-  while (!(await isSo())) {
-    if (performance.now() - startMs > BROKEN_MS) throw new Error(`not within ${BROKEN_MS} ms`)
-    await new Promise(resolve => setTimeout(resolve, 20)) // leaves the processor to HAProxy
-  }
-  return performance.now() - startMs
-}

@@ -6,7 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { WantedServer } from '../../../src/pool/index.ts'
 import { settingsOf } from '../balancer-settings.ts'
-import { endings, freshPort, rig, until, web } from './haproxy-rig.ts'
+import { endings, freshPort, rig, web } from './haproxy-rig.ts'
+import { until } from '../../../lab/harness/wait.ts'
 
 export const SITE_IP = '127.0.21.1'
 type Given = Parameters<typeof settingsOf>[0]

@@ -1,0 +1,23 @@
+/** The paths of the programs that tests run. */
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+
+/** The root of the repository or the package. The bundle's `dist/chunks` is as deep as this folder. */
+const ROOT = resolve(import.meta.dirname, '../..')
+
+/** Muster's command. It runs the build in `dist/`. */
+export const MUSTER = join(ROOT, 'bin/muster')
+/** The sample application, which has sessions. */
+export const WEBAPP = join(ROOT, 'dist/webapp.js')
+/** An application without sessions, which starts faster. */
+export const PLAIN_WEBAPP = join(ROOT, 'lab/harness/plain-webapp.mjs')
+
+/** The path of a program of a Debian package. @throws with the package to install */
+export function programPath(name: string): string {
+  const found = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
+    .map(dir => join(dir, name))
+    .find(existsSync)
+  if (found === undefined)
+    throw new Error(`${name} is missing: apt-get install ${name} (scripts/packages.txt has the list)`)
+  return found
+}

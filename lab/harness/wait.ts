@@ -1,0 +1,52 @@
+/** The one way in which tests wait: for a condition, never for a time. */
+import { setTimeout as pause } from 'node:timers/promises'
+
+/** Time limit for waiting. Only a broken program needs longer, even on a busy machine. */
+export const BROKEN_MS = 120_000
+
+/**
+ * Repeats `ask` until its answer is good.
+ * @param pauseMs between two questions. Default: 100 to 500 ms, longer after a slow answer. Give it
+ * if the test checks every answer
+ * @throws after `withinMs`, with the last answer
+ */
+export async function eventually<T>(
+  ask: () => Promise<T> | T,
+  isGood: (answer: T) => boolean,
+  pauseMs?: number,
+  withinMs = BROKEN_MS,
+): Promise<T> {
+  const deadlineMs = performance.now() + withinMs
+  for (;;) {
+    const askedAtMs = performance.now()
+    const answer = await Promise.resolve()
+      .then(ask)
+      .catch((error: Error) => error)
+    if (!(answer instanceof Error) && isGood(answer)) return answer
+    if (performance.now() > deadlineMs)
+      throw new Error(`not within ${withinMs} ms; the last answer was ${inspect(answer)}`)
+    await pause(pauseMs ?? pauseAfter(performance.now() - askedAtMs))
+  }
+}
+
+/** Waits until a condition holds that is cheap to check. @param what names it in the error */
+export async function until(
+  isSo: () => boolean | Promise<boolean>,
+  what = String(isSo),
+): Promise<void> {
+  await eventually(isSo, Boolean, 20).catch((cause: Error) => {
+    throw new Error(`${what}: ${cause.message}`, { cause })
+  })
+}
+
+/**
+ * One status costs an agent 10 to 20 ms of processor time. On a busy machine, ten questions a
+ * second would take that time from the work that the test waits for.
+ */
+function pauseAfter(answerMs: number): number {
+  return Math.min(Math.max(100, 10 * answerMs), 500)
+}
+
+function inspect(answer: unknown): string {
+  return answer instanceof Error ? answer.message : JSON.stringify(answer, null, 1)
+}
