@@ -1,10 +1,16 @@
-// Renews docs/configuration.md and the JSON Schema: npx tsx scripts/renew.ts
+// Renews the files that are made from schemas: npx tsx scripts/renew.ts
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
-import { fileURLToPath } from 'node:url'
+import { apiDocument, openApiDocument } from '../schema/api-documents.ts'
 import { configurationDocument, schemaDocument } from '../schema/document.ts'
 
-const schema = fileURLToPath(new URL('../schema/muster.schema.json', import.meta.url))
-writeFileSync(new URL('../docs/configuration.md', import.meta.url), configurationDocument())
-writeFileSync(schema, schemaDocument())
-execFileSync('npx', ['biome', 'format', '--write', schema])
+const root = new URL('../', import.meta.url)
+const files = {
+  'docs/configuration.md': configurationDocument(),
+  'schema/muster.schema.json': schemaDocument(),
+  'docs/api.md': apiDocument(),
+  'schema/openapi.json': openApiDocument(),
+}
+for (const [path, text] of Object.entries(files)) writeFileSync(new URL(path, root), text)
+const json = Object.keys(files).filter(path => path.endsWith('.json'))
+execFileSync('npx', ['biome', 'format', '--write', ...json], { cwd: root })

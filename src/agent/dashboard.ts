@@ -5,13 +5,12 @@ import {
   ApiListenError,
   type AuditRecord,
   type KeyCommands,
-  KeyedApi,
-  Keys,
   type NewKey,
   NotFoundError,
   RefusedError,
   type Role,
 } from '../api/index.ts'
+import { KeyedApi, Keys } from '../api/server.ts'
 import {
   type Address,
   type Clock,

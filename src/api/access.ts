@@ -1,81 +1,42 @@
-/** The rights of each role over the network. The unix socket needs no key: its file mode protects it. */
+/** Applies the rights in `routes.ts` to each kind of caller, and says why a request is refused. */
 import { isIP } from 'node:net'
-import type { Address } from '../base/index.ts'
+import type { Role } from './answers/index.ts'
+import type { RawAnswer } from './endpoints.ts'
+import { errorAnswer, type Received } from './respond.ts'
+import type { Route } from './route.ts'
+import { routeOf, ROUTES } from './routes.ts'
 
-export const ROLES = ['operator', 'viewer', 'metrics'] as const
-export type Role = (typeof ROLES)[number]
+/** The route of a request that may be answered, or else the answer that refuses it. */
+export type Access = { readonly route: Route } | { readonly refusal: RawAnswer }
 
-/** A key, or the code of a link, without its secret. */
-export interface KeyReport {
-  readonly id: string
-  readonly kind: 'code' | 'key'
-  readonly role: Role
-  readonly user: string
-  /** Unix time. Absent: it lasts until it is revoked. */
-  readonly untilMs?: number | undefined
+/** The unix socket needs no key: its file mode protects it. */
+export function socketAccess({ method, path }: Received): Access {
+  const route = routeOf(`${method} ${path}`)
+  if (route?.rights.includes('socket')) return { route }
+  const known = Object.keys(ROUTES)
+    .filter(endpoint => routeOf(endpoint)?.rights.includes('socket'))
+    .map(endpoint => endpoint.split(' '))
+  const methods = known.filter(([, knownPath]) => knownPath === path).map(([name]) => name)
+  if (methods.length > 0) return refuse(405, `${path} accepts only ${methods.join(', ')}`)
+  const paths = new Set(known.map(([, knownPath]) => knownPath))
+  return refuse(404, `this path does not exist; known paths are ${[...paths].join(', ')}`)
 }
 
-/** Answers `POST /v1/keys`. It has an `address`, an `origin`, or both. */
-export interface NewKey extends KeyReport {
-  /** The code for a link. For the role `metrics`, the key itself. */
-  readonly secret: string
-  /** The address for plain HTTP. */
-  readonly address?: Address | undefined
-  /** For example `https://ops.example.org`. */
-  readonly origin?: string | undefined
-  /** The address of this host in the ring. */
-  readonly ip: string
-  readonly isInContainer: boolean
-  /** Sentences about what does not work. */
-  readonly problems: readonly string[]
+export function keyAccess({ method, path }: Received, role: Role): Access {
+  const route = routeOf(`${method} ${path}`)
+  if (route?.rights.includes(role)) return { route }
+  if (role === 'metrics') return refuse(403, 'this key is only for GET /metrics')
+  return route?.rights.includes('operator')
+    ? refuse(403, 'this key may only read; for a key that may act, run: muster dashboard')
+    : refuse(403, 'no key allows this request; use the command line on this host')
 }
 
-export interface KeyCommands {
-  /** @throws RefusedError if the key could be used nowhere */
-  add(role: Role, user: string): Promise<NewKey>
-  list(): readonly KeyReport[]
-  /** @param which an id, a user, or `all`. @throws NotFoundError */
-  revoke(which: string, user: string): Promise<readonly KeyReport[]>
-}
-
-const READING = [
-  ...['report', 'traffic', 'stream', 'harm', 'why', 'logs', 'host', 'history', 'status', 'members'],
-  ...['version', 'events', 'drains', 'rollout'],
-].map(name => `GET /v1/${name}`)
-
-/** The requests that change something, each with its command for the journal: before and after the name. */
-const ACTIONS = new Map([
-  ['POST /v1/drain', ['drain']],
-  ['DELETE /v1/drain', ['drain --undo']],
-  ['POST /v1/restart', ['restart']],
-  ['DELETE /v1/deploy', ['restart', '--stop']],
-])
-
-/** All else is refused, so a new route is private until it is listed here. */
-const RIGHTS: Readonly<Record<Role, ReadonlySet<string>>> = {
-  metrics: new Set(['GET /metrics']),
-  viewer: new Set(['GET /metrics', ...READING]),
-  operator: new Set(['GET /metrics', ...READING, ...ACTIONS.keys()]),
-}
-
-const COMMAND_CHARACTERS_MAX = 200
-
-/** Returns why a role may not send a request. @param endpoint such as `GET /v1/report` */
-export function roleRefusal(role: Role, endpoint: string): string | undefined {
-  if (RIGHTS[role].has(endpoint)) return undefined
-  if (role === 'metrics') return 'this key is only for GET /metrics'
-  return ACTIONS.has(endpoint)
-    ? 'this key may only read; for a key that may act, run: muster dashboard'
-    : 'no key allows this request; use the command line on this host'
-}
-
-/** Returns an action as a command, such as `restart web --on web-2`. Undefined: it is no action. */
-export function commandOf(endpoint: string, query: URLSearchParams): string | undefined {
-  const [verb, flag] = ACTIONS.get(endpoint) ?? []
-  if (verb === undefined) return undefined
-  const node = query.get('node')
-  const words = [verb, query.get('server') ?? query.get('service'), flag, node && `--on ${node}`]
-  return words.filter(Boolean).join(' ').replaceAll(/\p{C}/gu, '').slice(0, COMMAND_CHARACTERS_MAX)
+/** Another agent cannot have a request passed on to a third one. */
+export function agentAccess({ method, path, query }: Received, hasBalancerKey: boolean): Access {
+  const route = query.has('node') ? undefined : routeOf(`${method} ${path}`)
+  if (route?.rights.includes('ring')) return { route }
+  if (!route?.rights.includes('balancer')) return refuse(403, 'other agents may not send this request')
+  return hasBalancerKey ? { route } : refuse(403, 'this needs the balancer key')
 }
 
 /**
@@ -96,4 +57,8 @@ export function isFromOtherSite(headers: Readonly<Record<string, unknown>>): boo
   const { origin, host, 'sec-fetch-site': site } = headers
   if (site !== undefined) return site !== 'same-origin' && site !== 'none'
   return typeof origin === 'string' && origin.replace(/^https?:\/\//, '') !== host
+}
+
+function refuse(status: number, error: string): Access {
+  return { refusal: errorAnswer(status, error) }
 }

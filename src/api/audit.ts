@@ -1,14 +1,44 @@
 import type { Clock, Timer } from '../base/index.ts'
+import type { ErrorAnswer } from './answers/index.ts'
+import type { RawAnswer } from './endpoints.ts'
+import type { Audit } from './route.ts'
 
 /** A `command` record of the journal. */
 export interface AuditRecord {
   readonly actor: string
   readonly command: string
   readonly outcome: string
+  readonly refusal?: string
 }
 
 const MINUTE_MS = 60_000
 const FORBIDDEN_PER_MINUTE_MAX = 10
+const COMMAND_CHARACTERS_MAX = 200
+const REFUSAL_CHARACTERS_MAX = 300
+
+/** Returns the record of an action that came with a key. Its command is like `restart web --on web-2`. */
+export function auditRecord(
+  { command: [verb, flag] }: Audit,
+  actor: string,
+  query: URLSearchParams,
+  { status, body }: RawAnswer,
+): AuditRecord {
+  const node = query.get('node')
+  const words = [verb, query.get('server') ?? query.get('service'), flag, node && `--on ${node}`]
+  const command = words
+    .filter(Boolean)
+    .join(' ')
+    .replaceAll(/\p{C}/gu, '')
+    .slice(0, COMMAND_CHARACTERS_MAX)
+  if (status === 200) return { actor, command, outcome: 'begun' }
+  const refusal = String((body as ErrorAnswer | null)?.error).slice(0, REFUSAL_CHARACTERS_MAX)
+  return { actor, command, outcome: `refused: ${refusal}`, refusal }
+}
+
+/** With the status 400 or 503, no handler has run. */
+export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawAnswer): boolean {
+  return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
+}
 
 /** Records refused requests, but so few that they cannot push the real history out of the journal. */
 export class Refusals implements Disposable {

@@ -1,4 +1,5 @@
 import { MusterError } from '../base/index.ts'
+import type { Why } from './answers/index.ts'
 
 /** No valid answer came from the agent's socket, or this user may not use the socket. */
 export class AgentUnreachableError extends MusterError {
@@ -19,7 +20,7 @@ export class AgentUnreachableError extends MusterError {
   }
 }
 
-/** The agent answered with an error, or the request was too long to be sent. */
+/** An error with its HTTP status: the request is invalid or too long, or the agent has failed. */
 export class ApiResponseError extends MusterError {
   readonly code = 'API_ANSWER'
   readonly status: number
@@ -49,8 +50,8 @@ export class SocketTakenError extends MusterError {
 export class RefusedError extends MusterError {
   readonly code = 'API_REFUSED'
   /** The reason as a code, if it has one. */
-  readonly why: { readonly code: string } | undefined
-  constructor(message: string, why?: { readonly code: string }) {
+  readonly why: Why | undefined
+  constructor(message: string, why?: Why) {
     super(message)
     this.why = why
   }

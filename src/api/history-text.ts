@@ -1,4 +1,4 @@
-import type { HistoryRecord } from './history.ts'
+import type { HistoryRecord } from './answers/index.ts'
 
 export interface RecordColumns {
   readonly who: string
@@ -12,7 +12,7 @@ const CHANGES_SHOWN = 3
 const TAGS_SHOWN = 4
 const NONE = '-'
 
-/** Formats a record. Ignores fields of a wrong type, which other versions may have written. */
+/** Formats a record. Ignores fields that are missing or of a wrong type: the journal cuts long records. */
 export function columnsOf(record: HistoryRecord): RecordColumns {
   const defaults = { who: NONE, what: record.kind, why: '', how: NONE, took: NONE }
   const columns = Object.entries(COLUMNS[record.kind]?.(record) ?? {})
@@ -21,7 +21,7 @@ export function columnsOf(record: HistoryRecord): RecordColumns {
 }
 
 /** One function for each kind of record. `columnsOf` fills missing and empty columns. */
-const COLUMNS: Readonly<Record<string, (record: HistoryRecord) => Partial<RecordColumns>>> = {
+const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns>>> = {
   member: ({ member, event, seenBy, before, after }) => {
     const eventText = EVENT_TEXTS[textOf(event)] ?? textOf(event)
     return {
@@ -44,9 +44,9 @@ const COLUMNS: Readonly<Record<string, (record: HistoryRecord) => Partial<Record
     took: durationText(record),
   }),
   command: record => {
-    const { actor, command, reason } = record
-    const { how, refusal } = outcomeOf(record)
-    const why = [textOf(reason), refusal].filter(Boolean).join('; ')
+    const { actor, command, outcome, reason, refusal } = record
+    const how = refusal === undefined ? textOf(outcome) : 'refused'
+    const why = [textOf(reason), textOf(refusal)].filter(Boolean).join('; ')
     return { who: textOf(actor), what: textOf(command), why, how, took: durationText(record) }
   },
   guard: ({ guard, what, reason }) => ({
@@ -72,14 +72,6 @@ const COLUMNS: Readonly<Record<string, (record: HistoryRecord) => Partial<Record
     const what = `agent ${textOf(event)}, version ${textOf(version)}`
     return { who: textOf(node), what, why: textOf(reason), how: pidText(pid) }
   },
-}
-
-/** Older agents write a refusal into `outcome`, such as `refused: too few servers`. */
-function outcomeOf({ outcome, refusal }: HistoryRecord) {
-  if (refusal !== undefined) return { how: 'refused', refusal: textOf(refusal) }
-  const text = textOf(outcome)
-  if (!text.startsWith('refused: ')) return { how: text, refusal: '' }
-  return { how: 'refused', refusal: text.slice('refused: '.length) }
 }
 
 const EVENT_TEXTS: Readonly<Record<string, string>> = {
@@ -111,7 +103,7 @@ function tagChangeText(key: string, before: unknown, after: unknown): string {
 }
 
 /** Lists the changed servers of a receipt, which records a change of HAProxy. */
-function changesText(record: HistoryRecord): string {
+function changesText(record: Fields): string {
   const changes = listOf(record['changes'])
   if (changes.length === 0) return 'no server has changed'
   const shown = changes.slice(0, CHANGES_SHOWN).map(({ pool, server, address, before, after }) => {
@@ -132,7 +124,7 @@ function serverStateText(server: unknown, absentText: string): string {
     : `${textOf(state)} (weight ${textOf(weight)})`
 }
 
-function causesText(record: HistoryRecord): string {
+function causesText(record: Fields): string {
   const problem = record['problem'] === undefined ? '' : `not completed: ${textOf(record['problem'])}`
   const causes = listOf(record['causes']).map(({ what, member, seenBy, configuration }) => {
     const observer = seenBy === undefined ? '' : `seen by ${textOf(seenBy)}`
@@ -143,7 +135,7 @@ function causesText(record: HistoryRecord): string {
   return [...new Set([problem, ...causes, ...reasons, firstReason])].filter(Boolean).join('; ')
 }
 
-function durationText({ tookMs }: HistoryRecord): string {
+function durationText({ tookMs }: Fields): string {
   if (typeof tookMs !== 'number') return ''
   return tookMs < 10 ? `${Number(tookMs.toFixed(1))} ms` : `${Math.round(tookMs)} ms`
 }

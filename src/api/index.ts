@@ -1,15 +1,23 @@
 /**
- * The agent's HTTP API, and a client for its unix socket. This module only defines requests
- * and answers: the agent passes an `ApiBackend` that provides the data.
+ * The agent's HTTP API, as its clients see it: the types of all requests and answers, and a client for
+ * the unix socket. `routes.ts` is the table from which they come. This file does not load zod, so commands
+ * start quickly. The agent takes the servers from `server.ts`.
  */
-export type * from './deploy.ts'
-export type * from './access.ts'
+export { HISTORY_KINDS } from './answers/constants.ts'
+export type * from './answers/index.ts'
 export type { AuditRecord } from './audit.ts'
-export { apiRequest } from './drivers/client.ts'
-export { KeyedApi } from './drivers/keyed-api.ts'
-export { Keys } from './drivers/keys.ts'
-export { askPeer, CERTIFICATES_PATH, type RingKeys, startPeerApi } from './drivers/peers.ts'
-export { rpcSocketOf, startApi } from './drivers/server.ts'
+export type * from './backend.ts'
+export { apiRequest, rpcSocketOf } from './drivers/client.ts'
+export type {
+  AnswerOf,
+  ClientRequestOf,
+  Endpoint,
+  EndpointFor,
+  Handlers,
+  RawAnswer,
+  RawRequest,
+  RequestOf,
+} from './endpoints.ts'
 export {
   AgentUnreachableError,
   ApiListenError,
@@ -17,15 +25,8 @@ export {
   NotFoundError,
   RefusedError,
 } from './errors.ts'
-export { HISTORY_KINDS } from './history.ts'
-export type * from './history.ts'
+export { headlineOf } from './headline.ts'
 export { columnsOf } from './history-text.ts'
-export type * from './logs.ts'
-export type * from './plan.ts'
-export { reasonProblem } from './query.ts'
-export { headlineOf } from './report.ts'
-export type * from './report.ts'
-export type * from './status.ts'
-export { isWarning } from './why.ts'
-export type * from './why.ts'
-export type { ReleaseCommands, ReleaseReport, ReleaseRequest } from './release.ts'
+export { toRawRequest } from './raw-request.ts'
+export { reasonProblem } from './reason.ts'
+export { isWarning } from './warnings.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { metricsText } from './metrics.ts'
-import type { HealthReport, ReportServer } from './report.ts'
+import type { HealthReport, ReportServer } from './answers/index.ts'
 
 const server = (name: string, state: ReportServer['state']) => ({
   id: name,

@@ -1,5 +1,5 @@
 /** The site in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
-import type { Harm, ReportMoment, HealthReport, TrafficHistory } from './report.ts'
+import type { Harm, ReportMoment, HealthReport, TrafficHistory } from './answers/index.ts'
 
 /** A sample without a value is left out. */
 type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
@@ -55,7 +55,7 @@ export function metricsText({ report, traffic }: ReportMoment, { totals }: Traff
 function serverMetrics({ pools }: HealthReport): string[] {
   const byState = pools.flatMap(({ name: pool, servers }) =>
     SERVER_STATES.map(
-      (state): Sample => [{ pool, state }, servers.filter(one => one.state === state).length],
+      (state): Sample => [{ pool, state }, servers.filter(server => server.state === state).length],
     ),
   )
   const inTraffic = pools.flatMap(({ name: pool, servers }) =>

@@ -1,246 +1,371 @@
-import { hasCode, type Log, messageOf, MusterError, VERSION } from '../base/index.ts'
-import { parseDeployProgress } from './deploy.ts'
-import { ROLES } from './access.ts'
-import { NotFoundError, RefusedError } from './errors.ts'
-import { parseHistoryQuery, timeParam } from './history.ts'
-import { parseLogQuery } from './logs.ts'
-import { metricsText } from './metrics.ts'
-import { filterParam, numberParam, QueryError, reasonParam, subjectParam, textParam } from './query.ts'
-import type { ReportBackend } from './report.ts'
-import type { ApiBackend } from './status.ts'
+/**
+ * The HTTP API as one table. The server, the types of handlers and clients, schema/openapi.json and
+ * docs/api.md all come from it. For a new route, add a row here and a handler to the `routes` of a part
+ * of the agent. Then run `npx tsx scripts/renew.ts`.
+ */
+import * as z from 'zod'
+import { HISTORY_KINDS, ROLES } from './answers/constants.ts'
+import * as params from './params.ts'
+import type { Route } from './route.ts'
 
-export interface ApiResponse {
-  readonly status: number
-  readonly body: unknown
-}
-
-type Route = (backend: ApiBackend, query: URLSearchParams) => unknown
-
-export const STARTING = 'the agent is starting; ask again in a moment'
-const USER_CHARACTERS_MAX = 64
 const EVENTS_WAIT_MS_MAX = 30_000
+/** Shorter than the time limit of a request that another agent passes on. */
+const LOGS_WAIT_MS_MAX = 5_000
 /** 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
 const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
+const LINES_MAX = 10_000
+const RECORDS_MAX = 1_000
+const KEY_USER_CHARACTERS_MAX = 64
+const DEPLOY_TEXT_CHARACTERS_MAX = 200
 
-const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
-  '/v1/status': { GET: backend => backend.status() },
-  '/v1/harm': { GET: async backend => ({ verdict: await backend.verdict() }) },
-  '/v1/report': { GET: (backend, query) => reporterOf(backend).moment(timeParam(query, 'at')) },
-  '/v1/traffic': { GET: backend => reporterOf(backend).traffic() },
-  '/metrics': {
-    GET: async backend =>
-      metricsText(await reporterOf(backend).moment(), reporterOf(backend).traffic()),
+const user = params.optionalText.describe('Who gives the command, for the history.')
+const service = params.text.describe('The name of a service.')
+const server = params.text.describe('The name of a member or a server, or an address.')
+const pool = params.filter.describe('Default: all pools of the server.')
+const force = params.flag.describe('Goes on even if too few servers are left. Needs a `reason`.')
+const reason = params.reason.describe('One line, for the history.')
+const dryRun = params.flag.describe('Changes nothing, and only returns the plan.')
+const releaseId = params.text.describe('The `id` that the start of the run has returned.')
+const keyUser = params.text
+  .overwrite(name => name.replaceAll(/\p{C}/gu, '').slice(0, KEY_USER_CHARACTERS_MAX))
+  .describe('The name of a person, for the history.')
+const deployText = params.text.overwrite(text => text.slice(0, DEPLOY_TEXT_CHARACTERS_MAX))
+const optionalDeployText = params.optionalText.overwrite(text =>
+  text?.slice(0, DEPLOY_TEXT_CHARACTERS_MAX),
+)
+
+export const ROUTES = {
+  'GET /v1/version': {
+    summary: 'Returns the version of the agent.',
+    rights: ['socket', 'viewer', 'operator', 'ring'],
+    answer: 'Version',
   },
-  '/v1/keys': {
-    GET: backend => ({ keys: backend.keys.list() }),
-    POST: (backend, query) => backend.keys.add(roleParam(query), userParam(query)),
-    DELETE: async (backend, query) => ({
-      keys: await backend.keys.revoke(requiredParam(query, 'which'), userParam(query)),
+  'GET /v1/status': {
+    summary: 'Returns the state of this node, its services and its pools.',
+    rights: ['socket', 'viewer', 'operator', 'ring'],
+    answer: 'AgentStatus',
+  },
+  'GET /v1/host': {
+    summary: 'Measures what this host and its services use.',
+    rights: ['socket', 'viewer', 'operator', 'ring'],
+    answer: 'HostReport',
+  },
+  'GET /v1/members': {
+    summary: 'Lists the members of the ring.',
+    rights: ['socket', 'viewer', 'operator'],
+    answer: 'MemberList',
+    showsSecrets: true,
+  },
+  'GET /v1/events': {
+    summary: "Returns Serf's latest events, or waits for the next one.",
+    rights: ['socket', 'viewer', 'operator'],
+    query: z.object({
+      since: params
+        .wholeNumber()
+        .optional()
+        .describe('Returns the events after this index. Default: only new events.'),
+      wait: params
+        .wait(EVENTS_WAIT_MS_MAX)
+        .describe(
+          `Milliseconds to wait if there is no event. The agent waits at most ${EVENTS_WAIT_MS_MAX}.`,
+        ),
     }),
+    answer: 'EventPage',
+    showsSecrets: true,
   },
-  '/v1/members': { GET: async backend => ({ members: await backend.members() }) },
-  '/v1/version': { GET: () => ({ version: VERSION }) },
-  '/v1/events': {
-    GET: (backend, query) => {
-      const waitMs = Math.min(numberParam(query, 'wait') ?? 0, EVENTS_WAIT_MS_MAX)
-      return backend.events(numberParam(query, 'since'), waitMs)
-    },
+  'GET /v1/logs': {
+    summary: 'Returns lines that the services of this host have written.',
+    rights: ['socket', 'viewer', 'operator', 'ring'],
+    query: z.object({
+      service: params.optionalText.describe('Default: all services.'),
+      after: params.optionalText.describe(
+        'The value `next` of a page, to get the lines after it. Then `since` and `last` are ignored.',
+      ),
+      since: params.time.describe('Begins at this time.'),
+      last: params
+        .wholeNumber(z.int().min(0).max(LINES_MAX, `at most ${LINES_MAX}`))
+        .optional()
+        .describe('Begins with the newest lines, at most so many. Default: with the oldest line.'),
+      wait: params
+        .wait(LOGS_WAIT_MS_MAX)
+        .describe(
+          `Milliseconds to wait if there is no line. The agent waits at most ${LOGS_WAIT_MS_MAX}.`,
+        ),
+    }),
+    answer: 'LogPage',
+    showsSecrets: true,
   },
-  '/v1/restart': {
-    POST: async (backend, query) => {
-      await backend.restart(serviceParams(query))
-      return { restart: 'begun' }
-    },
+  'GET /v1/history': {
+    summary: 'Returns records of the journal, or the pools at a past time.',
+    rights: ['socket', 'viewer', 'operator'],
+    query: z.object({
+      what: params.subject.describe('Only what concerns this name or address.'),
+      at: params.time.describe(
+        'Asks for the pools at this time, not for records. Only `what` counts beside it.',
+      ),
+      since: params.time.describe('Only records from this time on.'),
+      until: params.time.describe('Only records up to this time.'),
+      kind: params.listOf(HISTORY_KINDS).describe('Only records of these kinds.'),
+      limit: params
+        .wholeNumber(
+          z
+            .int({ error: ({ input }) => `${String(input)} is not 1 to ${RECORDS_MAX}` })
+            .min(1)
+            .max(RECORDS_MAX),
+        )
+        .optional()
+        .describe('At most so many records.'),
+      after: params
+        .wholeNumber()
+        .optional()
+        .describe('Asks for the oldest records after this index, instead of the newest records.'),
+      before: params.wholeNumber().optional().describe('Only records before this index.'),
+    }),
+    answer: 'History',
   },
-  '/v1/rollout': { GET: (backend, query) => backend.rollout(requiredParam(query, 'service')) },
-  '/v1/release': {
-    POST: (backend, query) => backend.releases.begin(serviceParams(query), 'in-force'),
-    GET: (backend, query) =>
-      backend.releases.report(requiredParam(query, 'id'), numberParam(query, 'after') ?? 0),
-    DELETE: (backend, query) => {
-      backend.releases.stop(requiredParam(query, 'id'))
-      return { stop: 'begun' }
-    },
+  'GET /v1/why': {
+    summary: 'Explains the state of a server, service, pool or member.',
+    rights: ['socket', 'viewer', 'operator'],
+    query: z.object({
+      what: params.subject.describe('A name or an address. Default: this node and all that it knows.'),
+    }),
+    answer: 'WhyReport',
   },
-  // Other agents must not use this path: it runs a command that is not in force yet.
-  '/v1/planned-release': {
-    POST: (backend, query) => backend.releases.begin(serviceParams(query), 'files'),
+
+  'GET /v1/harm': {
+    summary: 'Returns the headline of the report. A node that is not a balancer asks the balancers.',
+    rights: ['socket', 'viewer', 'operator'],
+    answer: 'Headline',
   },
-  '/v1/deploy': {
-    POST: (backend, query) => backend.deploys.report(parseDeployProgress(query)),
-    DELETE: (backend, query) => {
-      backend.deploys.stop(requiredParam(query, 'service'), textParam(query, 'user'))
-      return { stop: 'begun' }
-    },
+  'GET /v1/report': {
+    summary: 'Returns all that the dashboard shows.',
+    rights: ['socket', 'viewer', 'operator', 'ring'],
+    query: z.object({ at: params.time.describe('A time in the last hour. Default: now.') }),
+    answer: 'ReportMoment',
+    isForBalancers: true,
   },
-  '/v1/host': { GET: backend => backend.host() },
-  // Other agents ask for this. Its form belongs to `agent/containers`.
-  '/v1/routes': { GET: backend => ({ routes: backend.routes() }) },
-  // Takes the running version of a service out of traffic. The next restart ends that.
-  '/v1/reject': {
-    POST: async (backend, query) => {
-      await backend.reject(serviceParams(query))
-      return { drain: 'begun' }
-    },
+  'GET /v1/traffic': {
+    summary: 'Returns the traffic of the last hour.',
+    rights: ['socket', 'viewer', 'operator'],
+    answer: 'TrafficHistory',
+    isForBalancers: true,
   },
-  '/v1/drain': {
-    POST: (backend, query) =>
-      backend.drain({
-        ...targetParams(query),
-        ...forceParams(query),
-        user: textParam(query, 'user'),
-        waitMs: drainWaitParam(query),
-      }),
-    DELETE: (backend, query) =>
-      backend.undrain({ ...targetParams(query), user: textParam(query, 'user') }),
+  'GET /v1/stream': {
+    summary: 'Sends the report at each change, and the traffic each second.',
+    rights: ['socket', 'viewer', 'operator'],
+    answer: 'ReportEvent',
+    format: 'events',
+    isForBalancers: true,
   },
-  '/v1/drains': {
-    GET: (backend, query) => backend.drains(query.has('server') ? targetParams(query) : undefined),
+  'GET /metrics': {
+    summary: 'Returns the figures for Prometheus.',
+    rights: ['socket', 'metrics', 'viewer', 'operator'],
+    answer: 'Metrics',
+    format: 'metrics',
+    isForBalancers: true,
   },
-  '/v1/leave-check': {
-    POST: async (backend, query) => {
-      await backend.assertMayLeave(forceParams(query))
-      return { leave: 'this node may leave' }
-    },
+
+  'POST /v1/drain': {
+    summary: 'Takes a server out of traffic on all balancers.',
+    rights: ['socket', 'operator'],
+    query: z.object({
+      server,
+      pool,
+      force,
+      reason,
+      user,
+      wait: params
+        .wholeNumber(
+          z.int().min(0).max(DRAIN_WAIT_MS_MAX, `at most ${DRAIN_WAIT_MS_MAX} ms, which is 30 days`),
+        )
+        .optional()
+        .describe('Milliseconds that the client will wait for the drain. The agent answers at once.'),
+    }),
+    answer: 'DrainReport',
+    audit: { command: ['drain'], handlerRecords: 'tried' },
   },
-  '/v1/history': { GET: (backend, query) => backend.history(parseHistoryQuery(query)) },
-  '/v1/logs': { GET: (backend, query) => backend.logs(parseLogQuery(query)) },
-  '/v1/why': { GET: (backend, query) => backend.why(subjectParam(query)) },
-  '/v1/plan': { GET: backend => backend.configuring.plan() },
-  '/v1/apply': { POST: (backend, query) => backend.configuring.apply(applyParams(query)) },
-  '/v1/rollback': {
-    POST: (backend, query) =>
-      backend.configuring.rollback({ ...applyParams(query), to: numberParam(query, 'to') }),
+  'DELETE /v1/drain': {
+    summary: 'Undoes a drain.',
+    rights: ['socket', 'operator'],
+    query: z.object({ server, pool, user }),
+    answer: 'UndoneDrains',
+    audit: { command: ['drain --undo'], handlerRecords: 'tried' },
   },
-  '/v1/generations': { GET: backend => ({ generations: backend.configuring.generations() }) },
-  // Ends this agent process, so that a new one can take over its services.
-  '/v1/handover': {
-    POST: async backend => {
-      await backend.handover()
-      return { handover: 'begun' }
-    },
+  'GET /v1/drains': {
+    summary: "Lists the operators' drains, and how far they are.",
+    rights: ['socket', 'viewer', 'operator'],
+    query: z.object({ server: params.filter.describe('Default: all servers.'), pool }),
+    answer: 'DrainList',
   },
-}
+  'POST /v1/leave-check': {
+    summary: "Refuses if a pool needs this node's servers, or has no other balancer.",
+    rights: ['socket'],
+    query: z.object({ force, reason }),
+    answer: 'LeaveAllowed',
+  },
 
-/**
- * The paths that the agents of other hosts may use. Whoever has the ring key can read status and logs,
- * and restart or reject services, but cannot run other commands.
- */
-const PEER_PATHS = new Set([
-  ...['/v1/status', '/v1/version', '/v1/report', '/v1/logs', '/v1/routes'],
-  ...['/v1/restart', '/v1/rollout', '/v1/release', '/v1/reject', '/v1/deploy', '/v1/host'],
-])
+  'POST /v1/restart': {
+    summary: 'Begins to replace the running instances of a service of this host.',
+    rights: ['socket', 'operator', 'ring'],
+    query: z.object({ service, user }),
+    answer: 'RestartBegun',
+    audit: { command: ['restart'], handlerRecords: 'begun' },
+  },
+  'GET /v1/rollout': {
+    summary: 'Tells how far the replacement of a service of this host is.',
+    rights: ['socket', 'viewer', 'operator', 'ring'],
+    query: z.object({ service }),
+    answer: 'RolloutReport',
+  },
+  'POST /v1/reject': {
+    summary: 'Takes the running version of a service out of traffic. The next restart ends that.',
+    rights: ['socket', 'ring'],
+    query: z.object({ service, user }),
+    answer: 'RejectBegun',
+  },
+  'POST /v1/release': {
+    summary: 'Starts the command `release` of a service.',
+    rights: ['socket', 'ring'],
+    query: z.object({ service, user }),
+    answer: 'ReleaseBegun',
+  },
+  'POST /v1/planned-release': {
+    summary: 'Starts the command `release` that `apply` would put in force.',
+    rights: ['socket'], // other agents must not run a command that is not in force yet
+    query: z.object({ service, user }),
+    answer: 'ReleaseBegun',
+  },
+  'GET /v1/release': {
+    summary: 'Returns the state and the new output of a command `release`.',
+    rights: ['socket', 'ring'],
+    query: z.object({
+      id: releaseId,
+      after: params.wholeNumber().optional().describe('Leaves out so many lines.'),
+    }),
+    answer: 'ReleaseReport',
+  },
+  'DELETE /v1/release': {
+    summary: 'Stops a command `release`.',
+    rights: ['socket', 'ring'],
+    query: z.object({ id: releaseId }),
+    answer: 'StopBegun',
+  },
+  'POST /v1/deploy': {
+    summary: 'Tells a balancer how far a deploy is.',
+    rights: ['socket', 'ring'],
+    query: z
+      .object({
+        id: deployText.describe('A random text that tells two deploys of one service apart.'),
+        service: deployText,
+        user: optionalDeployText,
+        done: params.wholeNumber().describe('Number of hosts that are done.'),
+        total: params.wholeNumber(z.int().min(1, 'at least 1')).describe('Number of all hosts.'),
+        now: optionalDeployText.describe('The hosts that restart now, as a text for people.'),
+        stoppedBy: optionalDeployText.describe(
+          'The person who has stopped the deploy, perhaps on another balancer.',
+        ),
+        end: z
+          .enum(['done', 'failed', 'stopped', 'interrupted'])
+          .optional()
+          .describe('`interrupted`: by Ctrl-C. `stopped`: by `DELETE /v1/deploy`.'),
+      })
+      .refine(({ done, total }) => done <= total, { path: ['done'], error: 'at most total' }),
+    answer: 'DeployNoted',
+  },
+  'DELETE /v1/deploy': {
+    summary: 'Stops the deploys of a service. The current hosts finish, and no other host begins.',
+    rights: ['socket', 'operator', 'ring'],
+    query: z.object({ service, user }),
+    answer: 'StopBegun',
+    audit: { command: ['restart', '--stop'], handlerRecords: 'begun' },
+  },
 
-export function isForPeers(url: string): boolean {
-  const [path = '', query] = url.split('?', 2)
-  return PEER_PATHS.has(path) && !new URLSearchParams(query).has('node') // nobody forwards twice
-}
+  'GET /v1/plan': {
+    summary: 'Compares the configuration files with what is in force.',
+    rights: ['socket'],
+    answer: 'PlanReport',
+  },
+  'POST /v1/apply': {
+    summary: 'Puts the configuration files in force.',
+    rights: ['socket'],
+    query: z.object({
+      plan: params.filter.describe(
+        'The id of a plan. Nothing is applied if the changes are no longer the same.',
+      ),
+      reload: params.flag.describe('Reloads HAProxy even if nothing differs.'),
+      'dry-run': dryRun,
+      user,
+    }),
+    answer: 'ApplyReport',
+  },
+  'POST /v1/rollback': {
+    summary: 'Returns to an earlier configuration of the balancer.',
+    rights: ['socket'],
+    query: z.object({
+      to: params
+        .wholeNumber()
+        .optional()
+        .describe('The number of a generation. Default: the previous one.'),
+      'dry-run': dryRun,
+      user,
+    }),
+    answer: 'ApplyReport',
+  },
+  'GET /v1/generations': {
+    summary: 'Lists the configurations for a rollback, the oldest first.',
+    rights: ['socket'],
+    answer: 'GenerationList',
+  },
+  'POST /v1/handover': {
+    summary: 'Ends the agent, so that a new one can take over. Services and HAProxy keep running.',
+    rights: ['socket'],
+    answer: 'HandoverBegun',
+  },
 
-/**
- * Answers one request. With the parameter `node`, another agent answers it. Never throws: after
- * an error, the answer contains the error's message. Unexpected errors are also logged.
- * @param backend undefined while the agent starts
- */
-export async function respond(
-  method: string,
-  url: string,
-  backend: ApiBackend | undefined,
-  log: Log,
-): Promise<ApiResponse> {
-  const [path = '', query = ''] = url.split('?', 2)
-  const methods = Object.hasOwn(ROUTES, path) ? ROUTES[path] : undefined
-  if (methods === undefined)
-    return errorResponse(
-      404,
-      `this path does not exist; known paths are ${Object.keys(ROUTES).join(', ')}`,
-    )
-  const route = Object.hasOwn(methods, method) ? methods[method] : undefined
-  if (route === undefined)
-    return errorResponse(405, `${path} accepts only ${Object.keys(methods).join(', ')}`)
-  if (backend === undefined) return errorResponse(503, STARTING)
-  try {
-    const params = new URLSearchParams(query)
-    const node = textParam(params, 'node')
-    params.delete('node')
-    if (node === undefined || node === backend.node)
-      return { status: 200, body: await route(backend, params) }
-    if (!PEER_PATHS.has(path)) throw new QueryError(`node: ${path} works only on this node`)
-    return await backend.askNode(node, { method, path: `${path}?${params.toString()}` })
-  } catch (error) {
-    if (error instanceof QueryError) return errorResponse(400, error.message)
-    if (error instanceof RefusedError) return errorResponse(409, error.message)
-    if (error instanceof NotFoundError) return errorResponse(404, error.message)
-    if (hasCode(error, 'API_PEER_UNREACHABLE')) return errorResponse(502, messageOf(error))
-    const status = error instanceof MusterError ? USER_ERRORS[error.code] : undefined
-    if (status !== undefined) return errorResponse(status, messageOf(error))
-    log.error({ path, error: messageOf(error) }, 'a request to the API failed')
-    return errorResponse(500, messageOf(error))
-  }
-}
+  'POST /v1/keys': {
+    summary: 'Makes the code for a link to the dashboard, or a key for Prometheus.',
+    rights: ['socket'],
+    query: z.object({
+      role: z.enum(ROLES, `takes ${ROLES.join(', ')}`),
+      user: keyUser,
+    }),
+    answer: 'NewKey',
+    showsSecrets: true,
+  },
+  'GET /v1/keys': {
+    summary: 'Lists the valid keys and codes.',
+    rights: ['socket'],
+    answer: 'KeyList',
+    showsSecrets: true,
+  },
+  'DELETE /v1/keys': {
+    summary: 'Revokes keys and codes, and lists them.',
+    rights: ['socket'],
+    query: z.object({ which: params.text.describe('An id, a user, or `all`.'), user: keyUser }),
+    answer: 'KeyList',
+    showsSecrets: true,
+  },
+  'POST /v1/login': {
+    summary: 'Exchanges the code of a link for a key. A code works once, and for ten minutes.',
+    rights: ['link'],
+    answer: 'Login',
+    showsSecrets: true,
+  },
 
-/** @throws NotFoundError if this node is not a balancer */
-export function reporterOf({ reporter, node }: ApiBackend): ReportBackend {
-  if (reporter === undefined) throw new NotFoundError(`${node} is not a balancer; ask a balancer`)
-  return reporter
-}
+  'GET /v1/routes': {
+    summary: "Returns the routes that the labels of this host's containers ask for.",
+    rights: ['socket', 'ring'],
+    answer: 'LabeledRouteList',
+  },
+  'GET /v1/certificates': {
+    summary: 'Returns the certificates with their private keys.',
+    rights: ['balancer'],
+    answer: 'SharedCertificates',
+    showsSecrets: true,
+  },
+} as const satisfies Readonly<Record<`${'GET' | 'POST' | 'DELETE'} /${string}`, Route>>
 
-function requiredParam(query: URLSearchParams, name: string): string {
-  const value = textParam(query, name)
-  if (value === undefined) throw new QueryError(`${name}: the parameter is missing`)
-  return value
-}
-
-function roleParam(query: URLSearchParams) {
-  const role = ROLES.find(name => name === query.get('role'))
-  if (role === undefined) throw new QueryError(`role: takes ${ROLES.join(', ')}`)
-  return role
-}
-
-function userParam(query: URLSearchParams): string {
-  return requiredParam(query, 'user').replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
-}
-
-function targetParams(query: URLSearchParams) {
-  return { server: requiredParam(query, 'server'), pool: filterParam(query, 'pool') }
-}
-
-function serviceParams(query: URLSearchParams) {
-  return { service: requiredParam(query, 'service'), user: textParam(query, 'user') }
-}
-
-function forceParams(query: URLSearchParams) {
-  return { force: query.get('force') === '1', reason: reasonParam(query) }
-}
-
-/** Errors that the user can solve, with their HTTP status. 422: the configuration is wrong. */
-const USER_ERRORS: Readonly<Record<string, number>> = {
-  CONFIG_INVALID: 422,
-  BALANCER_CONFIG: 422,
-  BALANCER_TEMPLATE: 422,
-  BALANCER_CONFIG_REFUSED: 422,
-  BALANCER_BIND: 422,
-  BALANCER_PLAN_STALE: 412,
-  BALANCER_RELOAD_FAILED: 500,
-  AGENT_NO_GENERATION: 404,
-  AGENT_NOT_CONFIGURABLE: 404,
-}
-
-function applyParams(query: URLSearchParams) {
-  return {
-    dryRun: query.get('dry-run') === '1',
-    reload: query.get('reload') === '1',
-    user: textParam(query, 'user'),
-    plan: filterParam(query, 'plan'),
-  }
-}
-
-function drainWaitParam(query: URLSearchParams): number | undefined {
-  const waitMs = numberParam(query, 'wait')
-  if (waitMs !== undefined && waitMs > DRAIN_WAIT_MS_MAX)
-    throw new QueryError(`wait: at most ${DRAIN_WAIT_MS_MAX} ms, which is 30 days`)
-  return waitMs
-}
-
-function errorResponse(status: number, error: string): ApiResponse {
-  return { status, body: { error } }
+/** Returns the row for a method and a path, such as `GET /v1/status`. */
+export function routeOf(endpoint: string): Route | undefined {
+  return Object.hasOwn(ROUTES, endpoint) ? ROUTES[endpoint as keyof typeof ROUTES] : undefined
 }

@@ -11,8 +11,8 @@ import {
   type DrainRequest,
   type LogQuery,
   NotFoundError,
-  startApi,
 } from '../api/index.ts'
+import { startApi } from '../api/server.ts'
 import { silentLog } from '../base/index.ts'
 import { checkCommand, withTwoDashes } from './options/arguments.ts'
 import { runDrain } from './commands/drain.ts'

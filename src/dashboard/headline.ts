@@ -1,6 +1,6 @@
 import { computed } from '@preact/signals'
 import type { Verdict } from '../api/index.ts'
-import { headlineOf } from '../api/report.ts'
+import { headlineOf } from '../api/headline.ts'
 import { type Contact, contact, liveReport, nowMs, past, refusal } from './state.ts'
 import { clock } from './words.ts'
 

@@ -1,15 +1,9 @@
 /** All that the page knows. Times are those of the agent, because the browser's clock can be wrong. */
 import { computed, signal } from '@preact/signals'
-import type { ReportMoment, HealthReport, TrafficHistory, TrafficSample } from '../api/index.ts'
+import type { Login, ReportMoment, HealthReport, TrafficHistory, TrafficSample } from '../api/index.ts'
 
 export const MINUTE_MS = 60_000
 export const HOUR_MS = 60 * MINUTE_MS
-
-export interface Login {
-  readonly key: string
-  readonly user: string
-  readonly role: 'operator' | 'viewer'
-}
 
 /** `busy`: the agent has too many streams. `handover` and `stop`: the agent has said why it ends. */
 export type Contact = 'connecting' | 'live' | 'lost' | 'busy' | 'handover' | 'stop'

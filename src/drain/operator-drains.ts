@@ -4,6 +4,7 @@ import {
   type DrainRequest,
   NotFoundError,
   RefusedError,
+  type UndoneDrains,
 } from '../api/index.ts'
 import { type Clock, formatCount } from '../base/index.ts'
 import { INVALID } from '../codec/index.ts'
@@ -90,7 +91,7 @@ export class OperatorDrains {
    * Undoes the drains of a server, or only the drain in one pool. Also brings back the servers of a
    * failed member, which balancers keep out after a break. @throws NotFoundError
    */
-  async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<DrainList> {
+  async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
     const { active, matching, silent } = await this.#find(request)
     const target = this.#resolve(request)
     const members = this.#deps.serf.members()

@@ -1,6 +1,6 @@
 /** The records of the journal. Each is a JSON object with an index, a time and a kind. */
 
-/** A reason as a code, often with more fields. Older agents wrote only a text, in `reason`. */
+/** A reason as a code, with the values in its sentence. */
 export interface Why {
   readonly code: string
 }
@@ -127,7 +127,7 @@ export interface GuardEntry {
   readonly reason?: string | undefined
   readonly pool?: string | undefined
   readonly server?: string | undefined
-  readonly why?: object
+  readonly why?: Readonly<Record<string, unknown>>
 }
 
 /** HAProxy's checks took a server out of traffic, or brought it back. */

@@ -29,7 +29,7 @@ async function recordsOf(agent: TierAgent, ...args: string[]): Promise<HistoryPa
 }
 
 const joined = (records: HistoryPage['records']) =>
-  records.filter(({ event }) => event === 'join').map(one => one['member'])
+  records.flatMap(record => (record.kind === 'member' && record.event === 'join' ? record.member : []))
 
 test.concurrent('an agent that was killed and restarted shows the earlier history and who was in the pool', async () => {
   await using tier = await Tier.open()
@@ -56,7 +56,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
   await untilReady(second, [])
   const after = await recordsOf(second)
   expect(after.slice(0, before.length)).toEqual(before)
-  const restarted = after.findLast(({ event }) => event === 'started')
+  const restarted = after.findLast(record => record.kind === 'agent' && record.event === 'started')
   expect(restarted).toMatchObject({
     kind: 'agent',
     node: 'lb',
@@ -137,7 +137,11 @@ test.concurrent('the journal records the death of a service, an orderly end and 
   const first = tier.muster('a', 1, { services: { brief: service } })
   await eventually(
     () => recordsOf(first, 'brief'),
-    records => records.some(({ after, reason }) => after === 'backoff' && reason === 'exit status 3'),
+    records =>
+      records.some(
+        record =>
+          record.kind === 'service' && record.after === 'backoff' && record.reason === 'exit status 3',
+      ),
   )
   await tier.signal('a', 'TERM')
   await first.process.exited

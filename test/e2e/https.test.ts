@@ -19,7 +19,7 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { askPeer } from '../../src/api/index.ts'
+import { askPeer } from '../../src/api/server.ts'
 
 const IS_LONG = process.env['HTTPS'] !== undefined
 /** Tests that wait for time limits run only in `npm run test:https`. */

@@ -49,9 +49,11 @@ async function statusOf(...request: Parameters<typeof open>): Promise<number | u
 
 async function commandsIn(agent: TierAgent): Promise<string[]> {
   const history = (await apiRequest(agent.socket, 'GET /v1/history', {
-    kind: 'command',
+    kind: ['command'],
   })) as HistoryPage
-  return history.records.map(one => ['actor', 'command', 'outcome'].map(name => one[name]).join(' | '))
+  return history.records
+    .filter(record => record.kind === 'command')
+    .map(({ actor, command, outcome }) => `${actor} | ${command} | ${outcome}`)
 }
 
 function curlOptions(): string[] {

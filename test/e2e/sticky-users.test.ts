@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { apiRequest, type HistoryPage } from '../../src/api/index.ts'
+import { apiRequest, type HistoryPage, type RequestOf } from '../../src/api/index.ts'
 import { Scope } from '../../src/base/index.ts'
 import { rpcSocketOf } from '../../src/api/index.ts'
 import { connectRpc, type RpcClient } from '../../src/serf/index.ts'
@@ -193,7 +193,7 @@ class Changes {
   }
 
   async #until(server: string, change: () => Promise<unknown>): Promise<void> {
-    const after = String(await this.#last())
+    const after = await this.#last()
     await change()
     await eventually(
       () => this.#receipts({ after, what: server }),
@@ -205,12 +205,12 @@ class Changes {
   }
 
   async #last(): Promise<number> {
-    return (await this.#receipts({ limit: '1' })).records.at(-1)?.index ?? 0
+    return (await this.#receipts({ limit: 1 })).records.at(-1)?.index ?? 0
   }
 
-  async #receipts(query: Readonly<Record<string, string>>): Promise<HistoryPage> {
+  async #receipts(query: RequestOf<'GET /v1/history'>): Promise<HistoryPage> {
     return (await apiRequest(this.socket, 'GET /v1/history', {
-      kind: 'receipt',
+      kind: ['receipt'],
       ...query,
     })) as HistoryPage
   }

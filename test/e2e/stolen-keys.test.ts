@@ -10,7 +10,8 @@ import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harne
 import { eventually } from '../../lab/harness/wait.ts'
 import { accountOf } from '../../src/acme/account.ts'
 import { orderCertificate } from '../../src/acme/drivers/order.ts'
-import { apiRequest, askPeer } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/api/index.ts'
+import { askPeer } from '../../src/api/server.ts'
 import { systemClock } from '../../src/base/index.ts'
 
 const NAME = 'shop.example.test'

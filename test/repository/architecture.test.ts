@@ -131,7 +131,7 @@ const order: Record<string, readonly string[]> = {
   haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
   acme: ['.', 'drivers'],
   journal: ['.', 'drivers'],
-  api: ['.', 'drivers'],
+  api: ['answers', '.', 'drivers'],
   ledger: ['.', 'drivers'],
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],
@@ -222,9 +222,10 @@ test('a module imports only modules below it', () => {
 
 // schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
+// api/server.ts loads zod, which the clients of the API must not.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
-    /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to) || to === 'config/settings.ts'
+    /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to) || ['config/settings.ts', 'api/server.ts'].includes(to)
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),
   )
@@ -232,7 +233,7 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   const late = wrong.filter(({ file, to }) => !(moduleOf(file) === 'cli' && moduleOf(to) === 'agent'))
   // a browser cannot load api/index.ts, so the page takes only types from there
   const rest = late.filter(
-    ({ file, to }) => !(moduleOf(file) === 'dashboard' && to === 'api/report.ts'),
+    ({ file, to }) => !(moduleOf(file) === 'dashboard' && /^api\/(headline|raw-request)\.ts$/.test(to)),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
@@ -278,7 +279,8 @@ test('the folders of the test tools import in one direction', () => {
 
 /** The folder of a file in a module: `drivers` for `serf/drivers/serf.ts`, and `.` for files beside `index.ts`. */
 const folderOf = (path: string) => (path.split('/').length > 2 ? (path.split('/')[1] as string) : '.')
-const isExempt = (path: string) => /\.test\.ts$|^\w+\/index\.tsx?$|^agent\/start\.ts$/.test(path)
+const isExempt = (path: string) =>
+  /\.test\.ts$|^\w+\/index\.tsx?$|^(agent\/start|api\/server)\.ts$/.test(path)
 
 test('every folder of a module has its place in the order', () => {
   const used = files.filter(name => name.includes('/') && !isExempt(name))

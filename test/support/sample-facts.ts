@@ -140,10 +140,8 @@ export function withFacts(otherwise: Otherwise): Facts {
   ) as unknown as Facts
 }
 
-export const record = (kind: HistoryRecord['kind'], more: object, seconds = 3): HistoryRecord => ({
-  ...{ index: 1, at: ago(seconds), kind },
-  ...more,
-})
+export const record = (kind: HistoryRecord['kind'], more: object, seconds = 3) =>
+  ({ index: 1, at: ago(seconds), kind, ...more }) as HistoryRecord
 export const server = (more: Partial<ServerFacts>): Otherwise => ({ servers: [{ ...SERVER, ...more }] })
 export const down = (more: Partial<ServerFacts>): Otherwise => ({ servers: [{ ...DOWN, ...more }] })
 export const check = (more: object) => down({ check: { ...BAD, ...more } })

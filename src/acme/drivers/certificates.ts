@@ -35,7 +35,12 @@ interface CertificatesDeps extends Deps, OrderDeps {
   /** The secret of the account. Undefined: this balancer has an account of its own. */
   readonly balancerKey: Uint8Array | undefined
   /** Writes into the history. */
-  readonly record: (record: { actor: string; command: string; outcome: string }) => void
+  readonly record: (record: {
+    actor: string
+    command: string
+    outcome: string
+    refusal?: string
+  }) => void
   /**
    * Asks the other balancers for their `sharedState`. Never rejects.
    * @returns `answer`: undefined if none has come. `isJoining`: this node still looks for its cluster
@@ -164,7 +169,7 @@ export class Certificates {
   /** Returns the `sharedState` for a balancer. The history tells once which keys an address has got. */
   shareWith(ip: string): SharedState {
     for (const { host, certificate } of this.#states.values())
-      if (certificate) this.#recordOnce(`balancer at ${ip}`, 'read', host, certificate, 'done')
+      if (certificate) this.#recordOnce(`balancer at ${ip}`, 'read', host, certificate)
     return this.sharedState()
   }
 
@@ -254,22 +259,22 @@ export class Certificates {
     if (state === undefined || newer === undefined) return
     const { host, certificate: own } = state
     if (!isSignedBy(newer, [own?.pem ?? '', ownRoots, ...tls.rootCertificates])) {
-      const outcome =
-        'refused: no known authority has signed it. If it is yours, add its root to acme.ca'
-      return this.#recordOnce(from, 'copy', host, newer, outcome)
+      const refusal = 'no known authority has signed it. If it is yours, add its root to acme.ca'
+      return this.#recordOnce(from, 'copy', host, newer, refusal)
     }
     state.certificate = newer
     this.#deps.log.info({ host, from }, 'copied a certificate')
-    this.#recordOnce(from, 'copy', host, newer, 'done')
+    this.#recordOnce(from, 'copy', host, newer)
   }
 
-  #recordOnce(actor: string, verb: string, host: string, one: Certificate, outcome: string): void {
+  #recordOnce(actor: string, verb: string, host: string, one: Certificate, refusal?: string): void {
+    const outcome = refusal === undefined ? 'done' : `refused: ${refusal}`
     const command = `${verb} certificate ${host} (${one.fingerprint.slice(0, 11)}) with its key`
     const id = [actor, verb, one.fingerprint, outcome].join()
     if (this.#recorded.has(id)) return
     if (this.#recorded.size >= RECORDED_MAX) this.#recorded.clear()
     this.#recorded.add(id)
-    this.#deps.record({ actor, command, outcome })
+    this.#deps.record({ actor, command, outcome, ...(refusal && { refusal }) })
   }
 
   /**

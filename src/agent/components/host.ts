@@ -1,4 +1,4 @@
-import { startApi } from '../../api/index.ts'
+import { startApi } from '../../api/server.ts'
 import { componentLog } from '../../base/index.ts'
 import { assertTagsFit } from '../../cluster/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'

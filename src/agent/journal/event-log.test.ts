@@ -7,7 +7,7 @@ const deploy = (version: string): SerfEvent => ({
   ...{ kind: 'user', name: 'deploy', ltime: 1, coalesce: false },
   payload: Buffer.from(version),
 })
-const payloads = (page: { events: readonly { readonly payload?: string }[] }) =>
+const payloads = (page: { events: readonly { readonly payload?: string | undefined }[] }) =>
   page.events.map(e => e.payload)
 
 test('a client that was away continues after the last event that it has seen', async () => {

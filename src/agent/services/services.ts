@@ -208,15 +208,15 @@ export class HostServices {
   async reject(service: string, user = 'operator'): Promise<void> {
     const { serf, tags, journal } = this.#deps
     const instances = this.#instancesOf(service)
-    const record = (outcome: string) =>
-      journal.append({ kind: 'command', actor: user, command: `reject ${service}`, outcome })
+    const record = { kind: 'command', actor: user, command: `reject ${service}` } as const
     await assertMayReject(serf, instances).catch((failure: unknown) => {
-      record(`refused: ${messageOf(failure)}`)
+      const refusal = messageOf(failure)
+      journal.append({ ...record, outcome: `refused: ${refusal}`, refusal })
       throw failure
     })
     for (const { name, instance } of instances)
       if (instance !== undefined) tags.drain(name, instance.id)
-    record('begun')
+    journal.append({ ...record, outcome: 'begun' })
   }
 
   /** Restarts all configured services, one by one. If the agent ends now, the next one does it. */

@@ -1,11 +1,13 @@
 import { chmod, rm } from 'node:fs/promises'
-import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { createServer, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { hostname } from 'node:os'
 import { type Address, type Clock, messageOf, Scope, type Timer } from '../../base/index.ts'
-import { commandOf, isFromOtherSite, isOwnHost, type KeyReport, roleRefusal } from '../access.ts'
-import { type AuditRecord, Refusals } from '../audit.ts'
-import { type ApiResponse, respond } from '../routes.ts'
+import { isFromOtherSite, isOwnHost, keyAccess } from '../access.ts'
+import type { KeyReport, Login } from '../answers/index.ts'
+import { type AuditRecord, auditRecord, isRecordedByHandler, Refusals } from '../audit.ts'
+import { type Received, respond } from '../respond.ts'
+import { routeOf, ROUTES } from '../routes.ts'
 import type { Keys } from './keys.ts'
 import { type Page, readPage, sendPage } from './page.ts'
 import { send, sendError } from './send.ts'
@@ -70,16 +72,15 @@ export class KeyedApi implements AsyncDisposable {
     this.#servers.use(closing)
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse, hostNames: readonly string[]) {
-    const { keys, backend } = this.#deps
-    const { method = '', url = '', headers } = request
-    const [path = '', search] = url.split('?', 2)
-    const endpoint = `${method} ${path}`
+  async #answer(request: Received, response: ServerResponse, hostNames: readonly string[]) {
+    const { keys } = this.#deps
+    const { headers, socket } = response.req
+    const endpoint = `${request.method} ${request.path}`
     const secret = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '')?.[1] ?? ''
     const key = keys.find(secret)
     response.setHeader('cache-control', 'no-store').setHeader('x-content-type-options', 'nosniff')
     if (key === undefined) response.setHeader('connection', 'close')
-    else this.#removeStranger(request.socket)
+    else this.#removeStranger(socket)
 
     // Prometheus is no browser, and knows this host by any name.
     if (key?.role !== 'metrics' && !isOwnHost(headers.host, hostNames)) {
@@ -91,36 +92,40 @@ export class KeyedApi implements AsyncDisposable {
     if (isFromOtherSite(headers)) return this.#refuse(response, 403, 'other sites may not ask')
     if (endpoint === 'POST /v1/login') return await this.#logIn(response, secret)
     if (key === undefined) return this.#refuse(response, 401, NO_KEY)
-    if (endpoint === 'GET /v1/stream' && roleRefusal(key.role, endpoint) === undefined)
-      return this.#streams.open(response, backend(), () => keys.find(secret) !== undefined)
-    send(response, await this.#respond(key, method, path, new URLSearchParams(search)))
+    await this.#answerWithKey(request, response, key, () => keys.find(secret) !== undefined)
   }
 
   /** Answers in the name of the key's user, and takes care that an action is in the journal. */
-  async #respond(key: KeyReport, method: string, path: string, query: URLSearchParams) {
+  async #answerWithKey(
+    request: Received,
+    response: ServerResponse,
+    key: KeyReport,
+    isKeyValid: () => boolean,
+  ) {
     const { log, record } = this.#deps
     const backend = this.#deps.backend()
     const actor = `${key.user}@${backend?.node ?? hostname()}, dashboard`
-    const endpoint = `${method} ${path}`
-    const command = commandOf(endpoint, query)
-    const error = roleRefusal(key.role, endpoint)
-    if (error !== undefined) {
-      if (command) this.#refusals.recordForbidden({ actor, command, outcome: `refused: ${error}` })
-      return { status: 403, body: { error } }
+    const audit = routeOf(`${request.method} ${request.path}`)?.audit
+    const query = new URLSearchParams(request.query)
+    const access = keyAccess(request, key.role)
+    if ('refusal' in access) {
+      if (audit) this.#refusals.recordForbidden(auditRecord(audit, actor, query, access.refusal))
+      return send(response, access.refusal)
     }
     query.set('user', actor)
-    const answer = await respond(method, `${path}?${query.toString()}`, backend, log)
+    const answer = await respond(access.route, { ...request, query }, backend, log)
     const isForThisNode = (query.get('node') || backend?.node) === backend?.node
-    if (command && !(isForThisNode && isRecordedByAgent(path, answer)))
-      record({ actor, command, outcome: outcomeOf(answer) })
-    return answer
+    if (audit && !(isForThisNode && isRecordedByHandler(audit, answer)))
+      record(auditRecord(audit, actor, query, answer))
+    this.#streams.send(response, answer, access.route, isKeyValid)
   }
 
   async #logIn(response: ServerResponse, code: string): Promise<void> {
     const key = await this.#deps.keys.exchange(code)
     if (key === undefined) return this.#refuse(response, 401, NO_CODE)
     const { secret, user, role, untilMs } = key
-    send(response, { status: 200, body: { key: secret, user, role, untilMs } })
+    const body: Login = { key: secret, user, role, untilMs }
+    send(response, { status: 200, body }, ROUTES['POST /v1/login'])
   }
 
   async #sendPage(response: ServerResponse): Promise<void> {
@@ -154,14 +159,4 @@ export class KeyedApi implements AsyncDisposable {
     this.#strangers.get(socket)?.cancel()
     this.#strangers.delete(socket)
   }
-}
-
-/** The agent records what it has begun, and each drain that it has tried. */
-function isRecordedByAgent(path: string, { status }: ApiResponse): boolean {
-  return path === '/v1/drain' ? status !== 400 && status !== 503 : status === 200
-}
-
-function outcomeOf({ status, body }: ApiResponse): string {
-  const { error } = (body ?? {}) as { readonly error?: unknown }
-  return status === 200 ? 'begun' : `refused: ${String(error).slice(0, 300)}`
 }

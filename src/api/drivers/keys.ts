@@ -9,7 +9,8 @@ import {
   readRegularFile,
   writeFileAtomic,
 } from '../../base/index.ts'
-import { type KeyReport, type Role, ROLES } from '../access.ts'
+import { ROLES } from '../answers/constants.ts'
+import type { KeyReport, Role } from '../answers/index.ts'
 
 /** An entry of the file. */
 type StoredKey = Omit<KeyReport, 'id'> & { readonly hash: string }

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { expect, test } from 'vitest'
 import { Scope, silentLog } from '../../base/index.ts'
-import type { ApiBackend } from '../status.ts'
+import type { ApiBackend } from '../backend.ts'
 import { askPeer, startPeerApi } from './peers.ts'
 
 const KEY = Buffer.alloc(32, 1)
@@ -16,7 +16,10 @@ async function freeAddress() {
   return { ip: '127.0.0.1', port }
 }
 
-const backend = { node: 'web-1', status: async () => ({ node: 'web-1' }) } as unknown as ApiBackend
+const backend = {
+  node: 'web-1',
+  handlers: { 'GET /v1/status': () => ({ node: 'web-1' }) },
+} as unknown as ApiBackend
 const STATUS = { method: 'GET', path: '/v1/status' }
 
 async function startPeer(scope: Scope, keys: readonly Uint8Array[]) {

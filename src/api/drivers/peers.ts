@@ -13,9 +13,11 @@ import {
   messageOf,
   MusterError,
 } from '../../base/index.ts'
-import { type ApiResponse, isForPeers, respond, STARTING } from '../routes.ts'
+import { agentAccess } from '../access.ts'
+import type { RawAnswer, RawRequest } from '../endpoints.ts'
+import { type Received, respond } from '../respond.ts'
 import { answerOf } from './answer.ts'
-import { send, sendError } from './send.ts'
+import { send } from './send.ts'
 import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
 
 /** Another agent does not answer, or refuses the connection. Nothing is known about its host. */
@@ -29,8 +31,6 @@ export interface RingKeys {
 }
 
 const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256:PSK' } as const
-/** The form of the answer belongs to `acme`. */
-export const CERTIFICATES_PATH = '/v1/certificates'
 const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
 /** The longest request, `GET /v1/logs`, waits up to 5 s. */
@@ -58,19 +58,16 @@ export async function startPeerApi(
       isBalancer.set(socket, identity === balancerSecret?.identity)
       if (identity === balancerSecret?.identity) return balancerSecret.psk
       // During a key rotation, the other agent may still use the previous key.
-      const secret = ring.keys.map(pskOf).find(one => one.identity === identity)
+      const secret = ring.keys.map(pskOf).find(known => known.identity === identity)
       return secret?.psk ?? null
     },
   })
   const closing = handleRequests(server, deps.log, async (request, response) => {
-    const { method = '', url = '', socket } = request
-    const [backend, ip = '?'] = [deps.backend(), socket.remoteAddress]
-    if (isForPeers(url)) send(response, await respond(method, withSender(url, ip), backend, deps.log))
-    else if (url !== CERTIFICATES_PATH)
-      sendError(response, 403, 'other agents may not send this request')
-    else if (isBalancer.get(socket) !== true) sendError(response, 403, 'this needs the balancer key')
-    else if (backend === undefined) sendError(response, 503, STARTING)
-    else send(response, { status: 200, body: backend.certificates(ip) ?? {} })
+    const { socket } = response.req
+    const access = agentAccess(request, isBalancer.get(socket) === true)
+    if ('refusal' in access) return send(response, access.refusal)
+    const signed = withSender(request, socket.remoteAddress ?? '?')
+    send(response, await respond(access.route, signed, deps.backend(), deps.log), access.route)
   })
   server.on('secureConnection', limitConnections(server, isMember))
   await listen(server, { host: address.ip, port: address.port })
@@ -79,37 +76,40 @@ export async function startPeerApi(
 
 /**
  * Sends a request to the agent at `address`.
- * @param path with parameters, for example `/v1/logs?service=web`
  * @throws PeerUnreachableError
  */
 export async function askPeer(
   name: string,
   address: Address,
   ring: RingKeys,
-  { method, path }: { readonly method: string; readonly path: string },
-): Promise<ApiResponse> {
+  { method, path, body }: RawRequest,
+): Promise<RawAnswer> {
   const [ringKey] = ring.keys
   if (ringKey === undefined) throw new Error('without a ring key, agents do not talk to each other')
-  const host = { host: address.ip, port: address.port }
   const options = {
-    ...{ ...TLS, ...host, method, path, agent: false, timeout: ANSWER_MS_MAX },
+    ...TLS,
+    host: address.ip,
+    port: address.port,
+    method,
+    path,
+    agent: false,
+    timeout: ANSWER_MS_MAX,
     pskCallback: () => pskOf(ringKey),
     // A server can ignore the key, and send a certificate that it has got for any public name.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
       raw && new Error('it has sent a certificate instead of using the key'),
   }
-  return await answerOf(request(options)).catch((cause: unknown) => {
+  return await answerOf(request(options), body).catch((cause: unknown) => {
     throw new PeerUnreachableError(unreachableText(name, address, cause), { cause })
   })
 }
 
 /** Adds the address to the user, for the history. Another agent can claim any user, but not any address. */
-function withSender(url: string, ip: string): string {
-  const [path = '', search] = url.split('?', 2)
-  const query = new URLSearchParams(search)
+function withSender(request: Received, ip: string): Received {
+  const query = new URLSearchParams(request.query)
   const user = (query.get('user') || 'operator').replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
   query.set('user', `${user} from ${ip}`)
-  return `${path}?${query.toString()}`
+  return { ...request, query, ip }
 }
 
 function unreachableText(name: string, address: Address, cause: unknown): string {

@@ -1,16 +1,15 @@
 import type { ServerResponse } from 'node:http'
 import { hideSecretsInJson } from '../../base/index.ts'
-import type { ApiResponse } from '../routes.ts'
+import type { RawAnswer } from '../endpoints.ts'
+import { errorAnswer } from '../respond.ts'
+import type { Route } from '../route.ts'
 
-/** No secrets are hidden in these answers: others have written their texts, or need their keys. */
-const UNMASKED_PATHS = /^\/v1\/(?:logs|events|members|certificates|keys|login)/
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Sends an answer as JSON, without secrets. Only metrics are sent as plain text. */
-export function send(response: ServerResponse, { status, body }: ApiResponse): void {
-  const url = response.req.url ?? ''
-  const isMetrics = url.startsWith('/metrics') && typeof body === 'string'
-  const text = isMetrics ? body : jsonOf(url, body)
+/** Sends an answer as JSON and without secrets, unless its route says otherwise. */
+export function send(response: ServerResponse, { status, body }: RawAnswer, route?: Route): void {
+  const isMetrics = route?.format === 'metrics' && typeof body === 'string'
+  const text = isMetrics ? body : jsonOf(body, route)
   response.writeHead(status, {
     'content-type': isMetrics ? METRICS_TYPE : 'application/json',
     'content-length': Buffer.byteLength(text),
@@ -19,10 +18,10 @@ export function send(response: ServerResponse, { status, body }: ApiResponse): v
 }
 
 export function sendError(response: ServerResponse, status: number, error: string): void {
-  send(response, { status, body: { error } })
+  send(response, errorAnswer(status, error))
 }
 
-function jsonOf(url: string, body: unknown): string {
+function jsonOf(body: unknown, route: Route | undefined): string {
   const json = JSON.stringify(body)
-  return `${UNMASKED_PATHS.test(url) ? json : hideSecretsInJson(json)}\n`
+  return `${route?.showsSecrets ? json : hideSecretsInJson(json)}\n`
 }

@@ -2,9 +2,11 @@ import { rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { connect } from 'node:net'
 import { hasCode, type Log, messageOf, Scope } from '../../base/index.ts'
+import { socketAccess } from '../access.ts'
+import type { ApiBackend } from '../backend.ts'
 import { SocketTakenError } from '../errors.ts'
-import { respond } from '../routes.ts'
-import type { ApiBackend } from '../status.ts'
+import { type Received, respond } from '../respond.ts'
+import { receive } from './receive.ts'
 import { send } from './send.ts'
 import { Streams } from './streams.ts'
 
@@ -40,9 +42,10 @@ export async function startApi(
   await using scope = new Scope()
   const server = createServer(HTTP_LIMITS)
   const streams = new Streams()
-  const answer = async ({ method = '', url = '' }: IncomingMessage, response: ServerResponse) => {
-    if (method === 'GET' && url === '/v1/stream') streams.open(response, backend())
-    else send(response, await respond(method, url, backend(), log))
+  const answer = async (request: Received, response: ServerResponse) => {
+    const access = socketAccess(request)
+    if ('refusal' in access) return send(response, access.refusal)
+    streams.send(response, await respond(access.route, request, backend(), log), access.route)
   }
   scope.use(handleRequests(server, log, answer))
   scope.use(streams)
@@ -50,21 +53,15 @@ export async function startApi(
   return scope.move() // an error before this line closes the server
 }
 
-/** Returns the path of the socket for Serf's RPC, which is beside that of the API. */
-export function rpcSocketOf(socketPath: string): string {
-  return `${socketPath}.rpc`
-}
-
 /** Makes a server answer requests. @returns closes the server and all its connections */
 export function handleRequests(
   server: Server,
   log: Log,
-  answer: (request: IncomingMessage, response: ServerResponse) => Promise<void>,
+  answer: (request: Received, response: ServerResponse) => Promise<void>,
 ): AsyncDisposable {
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
-    request.resume() // no route reads a body
     request.on('error', () => response.destroy())
-    answer(request, response).catch((error: unknown) => {
+    answer(receive(request), response).catch((error: unknown) => {
       log.error({ error: messageOf(error) }, 'a request to the API failed')
       response.destroy()
     })

@@ -5,9 +5,9 @@ import { text } from 'node:stream/consumers'
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { open, send } from '../../../lab/harness/keys.ts'
-import type { ReportEvent } from '../report.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import type { ApiBackend } from '../status.ts'
+import type { ReportEvent } from '../answers/index.ts'
+import { ROUTES } from '../routes.ts'
 import { Streams } from './streams.ts'
 
 async function startStreams() {
@@ -18,7 +18,7 @@ async function startStreams() {
   }
   const streams = new Streams()
   const server = createServer((_, response) =>
-    streams.open(response, { reporter: { watch } } as ApiBackend),
+    streams.send(response, { status: 200, body: watch }, ROUTES['GET /v1/stream']),
   )
   await once(server.listen(0, '127.0.0.1'), 'listening')
   return {

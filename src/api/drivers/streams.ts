@@ -1,9 +1,10 @@
 import type { ServerResponse } from 'node:http'
-import { hideSecretsInJson, messageOf } from '../../base/index.ts'
-import { reporterOf, STARTING } from '../routes.ts'
-import type { ReportBackend } from '../report.ts'
-import type { ApiBackend } from '../status.ts'
-import { sendError } from './send.ts'
+import { hideSecretsInJson } from '../../base/index.ts'
+import type { RawAnswer, Watch } from '../endpoints.ts'
+import type { Route } from '../route.ts'
+import { send, sendError } from './send.ts'
+
+type Events = Watch<{ readonly event: string; readonly data: unknown }>
 
 const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
@@ -19,26 +20,24 @@ const HEADERS = {
   'x-accel-buffering': 'no',
 }
 
-/** Answers `GET /v1/stream` with server-sent events. */
+/** Sends server-sent events, and owns the open streams. */
 export class Streams implements AsyncDisposable {
   readonly #open = new Set<ServerResponse>()
   /** True after `bye`. An open stream would keep HAProxy from stopping. */
   #isEnding = false
 
-  /** @param isAllowed is asked before each event, and each second. False ends the stream */
-  open(response: ServerResponse, backend: ApiBackend | undefined, isAllowed = () => true): void {
-    if (backend === undefined) return sendError(response, 503, STARTING)
+  /**
+   * Sends an answer. If the route has events, the answer stays open.
+   * @param isAllowed is asked before each event, and each second. False ends the stream
+   */
+  send(response: ServerResponse, answer: RawAnswer, route: Route, isAllowed = () => true): void {
+    if (route.format !== 'events' || answer.status !== 200) return send(response, answer, route)
     if (this.#isEnding) return sendError(response, 503, 'the agent is ending')
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
     // A request that waits behind another one gets no `close` event if the client goes away.
     if (response.socket === null) return sendError(response, 400, 'a stream needs its own connection')
-    let reporter: ReportBackend
-    try {
-      reporter = reporterOf(backend)
-    } catch (failure) {
-      return sendError(response, 404, messageOf(failure))
-    }
-    this.#follow(reporter, response, isAllowed)
+    // The client may have gone while the handler ran.
+    if (!response.destroyed) this.#follow(answer.body as Events, response, isAllowed)
   }
 
   /** Ends all streams, and waits until their last events are sent. */
@@ -53,7 +52,7 @@ export class Streams implements AsyncDisposable {
     clearTimeout(timer)
   }
 
-  #follow(reporter: ReportBackend, response: ServerResponse, isAllowed: () => boolean): void {
+  #follow(watch: Events, response: ServerResponse, isAllowed: () => boolean): void {
     this.#open.add(response)
     response.writeHead(200, HEADERS).flushHeaders()
     let quietSeconds = 0
@@ -65,7 +64,7 @@ export class Streams implements AsyncDisposable {
       }
     }
     const timer = setInterval(() => write(++quietSeconds < QUIET_SECONDS_MAX ? '' : ':\n\n'), 1000)
-    const unwatch = reporter.watch(({ event, data }) => {
+    const unwatch = watch(({ event, data }) => {
       write(`event: ${event}\ndata: ${hideSecretsInJson(JSON.stringify(data))}\n\n`)
       if (event !== 'bye') return
       this.#isEnding = true

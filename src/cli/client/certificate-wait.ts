@@ -34,5 +34,5 @@ export async function waitForCertificates(socket: string): Promise<boolean> {
 
 function isExpectedSoon({ isPending, why: { also: problem } }: CertificateReport): boolean {
   if (!isPending) return false
-  return problem === undefined || (problem.retryInMs ?? Number.POSITIVE_INFINITY) < RETRY_MS_MAX
+  return problem === undefined || Number(problem['retryInMs'] ?? Infinity) < RETRY_MS_MAX
 }

@@ -55,9 +55,7 @@ export class DeployReporter implements Disposable {
 
   async #send(node: string): Promise<void> {
     if (this.#step === undefined) return
-    const fields = Object.entries({ ...this.#deploy, ...this.#step, stoppedBy: this.stoppedBy, node })
-    const given = fields.filter(([, value]) => value !== undefined)
-    const query = Object.fromEntries(given.map(([name, value]) => [name, String(value)]))
+    const query = { ...this.#deploy, ...this.#step, stoppedBy: this.stoppedBy, node }
     try {
       const { stoppedBy } = await apiRequest(this.#socket, 'POST /v1/deploy', query, this.#signal())
       this.stoppedBy ??= stoppedBy

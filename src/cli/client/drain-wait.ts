@@ -77,9 +77,8 @@ async function poll(previous: DrainReport, options: DrainWaitOptions): Promise<D
     if (drain !== undefined) return { drain }
     // The drain is not listed. If a balancer of the previous report has answered, somebody
     // has undone the drain. Otherwise, the local agent may have restarted and not know the
-    // balancers yet. Older agents send no `answered`. Then the drain counts as undone.
-    const isUndone =
-      answered === undefined || previous.balancers.some(({ name }) => answered.includes(name))
+    // balancers yet.
+    const isUndone = previous.balancers.some(({ name }) => answered.includes(name))
     if (isUndone) return { drain: { ...previous, takenBack: true } }
     return { drain: previous, problem: 'no balancer has reported its progress yet' }
   } catch (failure) {

@@ -1,4 +1,9 @@
-import { ApiResponseError, apiRequest, type LogLineReport } from '../../api/index.ts'
+import {
+  ApiResponseError,
+  apiRequest,
+  type ClientRequestOf,
+  type LogLineReport,
+} from '../../api/index.ts'
 
 export interface HostLine extends LogLineReport {
   /** Undefined without `--everywhere`. */
@@ -58,15 +63,9 @@ export class LogSource {
     }
   }
 
-  #query({ sinceMs, count }: LogStart, waitMs: number): Record<string, string> {
-    const values = {
-      node: this.node,
-      service: this.#service,
-      ...(this.#after === undefined ? { since: sinceMs, last: count } : { after: this.#after }),
-      wait: waitMs,
-    }
-    const given = Object.entries(values).filter(([, value]) => value !== undefined)
-    return Object.fromEntries(given.map(([name, value]) => [name, String(value)]))
+  #query({ sinceMs, count }: LogStart, waitMs: number): ClientRequestOf<'GET /v1/logs'> {
+    const start = this.#after === undefined ? { since: sinceMs, last: count } : { after: this.#after }
+    return { node: this.node, service: this.#service, ...start, wait: waitMs }
   }
 }
 

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { parseDuration } from '../../base/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../api/index.ts'
-import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
 import {
   type DrainOutcome,
@@ -65,7 +65,7 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
   report(options, `${printable(server)} takes new clients again${notYet}`, result)
 }
 
-async function drain(options: DrainOptions, server: string, params: Record<string, string>) {
+async function drain(options: DrainOptions, server: string, params: ReasonOptions) {
   const format = formatOf(options)
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
   if (waitMs === undefined)
@@ -74,7 +74,7 @@ async function drain(options: DrainOptions, server: string, params: Record<strin
     ...targetOf(options, server),
     ...params,
     user: userName(),
-    ...(options.wait && { wait: String(Math.floor(waitMs)) }),
+    ...(options.wait && { wait: Math.floor(waitMs) }),
   }
   const firstReport = await apiRequest(socketOf(options), 'POST /v1/drain', query).catch(
     async (failure: unknown) => {

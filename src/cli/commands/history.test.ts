@@ -50,7 +50,11 @@ test('a time that history has printed can be used for --at', () => {
   expect(formatTime(now - 86_400_000, now)).toBe('2026-11-20 12:00:00.000')
 })
 
-const member = (status: string, tags: object = {}) => ({ address: '10.0.0.2:7946', status, tags })
+const member = (status: string, tags: Record<string, string> = {}) => ({
+  address: '10.0.0.2:7946',
+  status,
+  tags,
+})
 const records: HistoryRecord[] = [
   {
     ...{
@@ -108,9 +112,15 @@ const records: HistoryRecord[] = [
   { index: 4, at: iso(now - 2000), kind: 'agent', event: 'gap', missing: 7, reason: 'ENOSPC' },
   {
     ...{ index: 5, at: iso(now - 1500), kind: 'command', actor: 'root', command: 'apply' },
-    outcome: 'refused: HAProxy refused it\n[ALERT]  parsing [haproxy.cfg:4]: what: it is',
+    outcome: 'refused: HAProxy refused it',
+    refusal: 'HAProxy refused it\n[ALERT]  parsing [haproxy.cfg:4]: what: it is',
   },
-  { index: 6, at: iso(now - 1000), kind: 'receipt', changes: 'from an agent of another version' },
+  {
+    index: 6,
+    at: iso(now - 1000),
+    kind: 'receipt',
+    cut: { everything: 99_999 },
+  } as unknown as HistoryRecord,
 ]
 
 test('history prints one line for each record: when, who, how, how long, what, why', () => {

@@ -1,5 +1,5 @@
 import { apiRequest, columnsOf, headlineOf, HISTORY_KINDS } from '../../api/index.ts'
-import type { HistoryPools, HistoryRecord } from '../../api/index.ts'
+import type { HistoryPools, HistoryRecord, RequestOf } from '../../api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatTime, parseTime } from '../options/history-time.ts'
@@ -8,6 +8,8 @@ import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable, printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { toInteger } from '../options/to-integer.ts'
+
+type HistoryRequest = RequestOf<'GET /v1/history'>
 
 export interface HistoryOptions extends ApiOptions {
   readonly at?: string
@@ -34,7 +36,7 @@ export async function runHistory(subject: string | undefined, options: HistoryOp
     return await printPoolsAt(options, { ...filter, at: timeParam(options, 'at', nowMs) })
   const query = {
     ...filter,
-    ...kindParam(options),
+    kind: options.kind?.split(',').map(parseKind),
     ...(options.since === undefined ? {} : { since: timeParam(options, 'since', nowMs) }),
     ...(options.until === undefined ? {} : { until: timeParam(options, 'until', nowMs) }),
   }
@@ -53,7 +55,7 @@ export async function runHistory(subject: string | undefined, options: HistoryOp
   printMessage(`there are older records; to see them, use -n or --until ${argument}`)
 }
 
-async function printPoolsAt(options: HistoryOptions, query: Record<string, string>): Promise<void> {
+async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Promise<void> {
   const answer = await apiRequest(socketOf(options), 'GET /v1/history', query)
   if (!('servers' in answer))
     throw new Error('the agent has another version and cannot show past pools')
@@ -107,13 +109,13 @@ export function historyTable(records: readonly HistoryRecord[], nowMs: number): 
 }
 
 /** Reads the newest `count` records, page by page. */
-async function readPages(socket: string, query: Record<string, string>, count: number) {
+async function readPages(socket: string, query: HistoryRequest, count: number) {
   let records: readonly HistoryRecord[] = []
   let damaged = 0
   for (;;) {
-    const limit = String(Math.min(PAGE_RECORDS, count - records.length))
-    const before = records[0] === undefined ? {} : { before: String(records[0].index) }
-    const page = await apiRequest(socket, 'GET /v1/history', { ...query, ...before, limit })
+    const limit = Math.min(PAGE_RECORDS, count - records.length)
+    const before = records[0]?.index
+    const page = await apiRequest(socket, 'GET /v1/history', { ...query, before, limit })
     if (!('records' in page))
       throw new Error('the agent sent pools instead of records; it may have another version')
     records = [...page.records, ...records]
@@ -125,13 +127,12 @@ async function readPages(socket: string, query: Record<string, string>, count: n
 }
 
 /** @throws UsageError for an unknown kind */
-function kindParam({ kind }: HistoryOptions): Record<string, string> {
-  if (kind === undefined) return {}
-  const unknown = kind.split(',').find(name => !HISTORY_KINDS.some(valid => valid === name))
-  if (unknown === undefined) return { kind }
-  throw new UsageError(`--kind: "${unknown}" is none of ${HISTORY_KINDS.join(', ')}`)
+function parseKind(name: string): HistoryRecord['kind'] {
+  const kind = HISTORY_KINDS.find(valid => valid === name)
+  if (kind !== undefined) return kind
+  throw new UsageError(`--kind: "${name}" is none of ${HISTORY_KINDS.join(', ')}`)
 }
 
-function timeParam(options: HistoryOptions, name: 'at' | 'since' | 'until', nowMs: number): string {
-  return String(Math.round(parseTime(`--${name}`, options[name] ?? '', nowMs)))
+function timeParam(options: HistoryOptions, name: 'at' | 'since' | 'until', nowMs: number): number {
+  return Math.round(parseTime(`--${name}`, options[name] ?? '', nowMs))
 }

@@ -90,9 +90,8 @@ async function repairText(): Promise<string> {
   const rollout = await apiRequest(socketOf({}), 'GET /v1/rollout', { service: 'web' }).catch(
     () => undefined,
   )
-  const { also } = (rollout?.why ?? {}) as { readonly also?: { readonly code: string } }
   const how = `edit ${CONFIG_FILE}, then run muster apply`
-  const option = READY_OPTIONS[also?.code ?? '']
+  const option = READY_OPTIONS[rollout?.why.also?.code ?? '']
   if (option === undefined) return `to change the command: ${how}`
   return `to repair it: ${how}. The same setting as an option of muster init: ${option}`
 }

@@ -1,6 +1,6 @@
 import { apiRequest } from '../../api/index.ts'
 import type { RpcClient } from '../../serf/index.ts'
-import { reasonParams, socketOf } from '../options/api-options.ts'
+import { type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { report } from '../output/output.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 
@@ -25,7 +25,7 @@ export async function runLeave(options: LeaveOptions): Promise<void> {
  * Muster agent with another name does.
  * @throws RefusedError if a pool would have too few servers
  */
-async function checkLeave(client: RpcClient, socket: string, params: Record<string, string>) {
+async function checkLeave(client: RpcClient, socket: string, params: ReasonOptions) {
   const status = await apiRequest(socket, 'GET /v1/status').catch(() => undefined)
   if (status === undefined) return
   const { agent } = await client.stats()

@@ -18,21 +18,21 @@ export async function monitorSince(options: ApiOptions, since: string, signal: A
   const isJson = formatOf(options) === 'json'
   if (since !== 'now' && !/^\d{1,16}$/.test(since))
     throw new UsageError(`--since: "${since}" is not an index; write a number, or now`)
-  let lastIndex = since === 'now' ? undefined : since
+  let lastIndex = since === 'now' ? undefined : Number(since)
   let isUnreachable = false
   while (!signal.aborted) {
     try {
-      const query = { wait: String(WAIT_MS), ...(lastIndex === undefined ? {} : { since: lastIndex }) }
+      const query = { wait: WAIT_MS, since: lastIndex }
       const page = await apiRequest(socketOf(options), 'GET /v1/events', query, signal)
       // `--since 0` prints all events that the agent still has, without a message about older
       // ones.
-      if (page.missed && lastIndex !== '0')
+      if (page.missed && lastIndex !== 0)
         printMessage('some events are missing: the agent was restarted, or no longer has them')
       for (const event of page.events) {
         if (isJson) printJson(event, 'compact')
         else print(eventText(event))
       }
-      lastIndex = String(page.last)
+      lastIndex = page.last
       isUnreachable = false
     } catch (failure) {
       if (signal.aborted) return

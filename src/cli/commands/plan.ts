@@ -54,11 +54,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
     throw new UsageError(
       '--plan: the id is empty; muster plan prints it. Without --plan, the current plan is applied',
     )
-  const query = {
-    ...queryOf(options),
-    ...(options.reload === true ? { reload: '1' } : {}),
-    ...(options.plan === undefined ? {} : { plan: options.plan }),
-  }
+  const query = { ...queryOf(options), reload: options.reload, plan: options.plan }
   if (options.release === true && options.dryRun !== true && !(await runReleases(options))) return
   const result = await apiRequest(socketOf(options), 'POST /v1/apply', query)
   await printResult(result, options)
@@ -98,7 +94,7 @@ export async function runRollback(options: RollbackOptions, generation?: string)
     throw new UsageError(
       `"${printable(generation)}" is not the number of a generation; muster rollback --list shows them`,
     )
-  const query = { ...queryOf(options), ...(generation === undefined ? {} : { to: generation }) }
+  const query = { ...queryOf(options), to: generation === undefined ? undefined : Number(generation) }
   const result = await apiRequest(socketOf(options), 'POST /v1/rollback', query)
   await printResult(result, options)
   if (formatOf(options) === 'json' || !result.isApplied) return
@@ -234,6 +230,6 @@ function generationRow({ number, at, actor, digest, isCurrent }: GenerationRepor
   return [String(number), at, actor, digest, isCurrent ? 'in force' : '']
 }
 
-function queryOf({ dryRun }: ApplyOptions): Record<string, string> {
-  return { user: userName(), ...(dryRun === true ? { 'dry-run': '1' } : {}) }
+function queryOf({ dryRun }: ApplyOptions) {
+  return { user: userName(), 'dry-run': dryRun }
 }

@@ -1,4 +1,4 @@
-import { apiRequest, type ReleaseReport } from '../../api/index.ts'
+import { apiRequest, type ClientRequestOf, type ReleaseReport } from '../../api/index.ts'
 import { formatCount, messageOf, sleep, systemClock } from '../../base/index.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
@@ -57,7 +57,7 @@ export function printReleaseLeftOut(service: string): void {
 /** Prints the output until the command has ended. */
 async function follow(
   socket: string,
-  query: Readonly<Record<string, string>>,
+  query: ClientRequestOf<'DELETE /v1/release'>,
   signal: AbortSignal,
 ): Promise<ReleaseReport> {
   let after = 0
@@ -70,7 +70,7 @@ async function follow(
         isStopped = true
         printMessage('interrupted; waiting until the command has stopped')
       }
-      const report = await apiRequest(socket, 'GET /v1/release', { ...query, after: String(after) })
+      const report = await apiRequest(socket, 'GET /v1/release', { ...query, after })
       const missing = report.count - after - report.lines.length
       if (missing > 0) printMessage(`  … ${formatCount(missing, 'line')}, which muster logs shows`)
       for (const line of report.lines) printMessage(`  ${printableLines(line)}`)

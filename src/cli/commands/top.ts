@@ -82,25 +82,26 @@ async function askForReport(
   preferred?: string,
   quit?: AbortSignal,
 ): Promise<ReportMoment> {
-  const ask = async <K extends 'GET /v1/report' | 'GET /v1/members'>(endpoint: K, query = {}) => {
+  const ask = async <T>(send: (signal: AbortSignal) => Promise<T>) => {
     const timeout = AbortSignal.timeout(ANSWER_MS_MAX)
     const signal = quit === undefined ? timeout : AbortSignal.any([quit, timeout])
-    return await apiRequest(socket, endpoint, query, signal).catch((failure: unknown) => {
+    return await send(signal).catch((failure: unknown) => {
       throw timeout.aborted
         ? new Error(`the agent gives no answer in ${ANSWER_MS_MAX / 1_000} s`)
         : failure
     })
   }
   try {
-    return await ask('GET /v1/report')
+    return await ask(signal => apiRequest(socket, 'GET /v1/report', {}, signal))
   } catch (failure) {
     if (!(failure instanceof NotFoundError)) throw failure
   }
-  const balancers = balancersAmong((await ask('GET /v1/members')).members)
+  const { members } = await ask(signal => apiRequest(socket, 'GET /v1/members', {}, signal))
+  const balancers = balancersAmong(members)
   let problem = 'this host is not a balancer, and hears none'
   for (const node of balancers.toSorted((a, b) => Number(b === preferred) - Number(a === preferred))) {
     try {
-      return await ask('GET /v1/report', { node })
+      return await ask(signal => apiRequest(socket, 'GET /v1/report', { node }, signal))
     } catch (failure) {
       problem = `cannot ask ${node}: ${messageOf(failure)}`
     }

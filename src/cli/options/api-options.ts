@@ -12,19 +12,19 @@ export function socketOf(options: ApiOptions): string {
   return options.socket ?? defaultSocket(process.env)
 }
 
-interface ReasonOptions {
-  readonly force?: boolean
-  readonly reason?: string
+export interface ReasonOptions {
+  readonly force?: boolean | undefined
+  readonly reason?: string | undefined
 }
 
 /**
  * Returns `--force` and `--reason` as parameters of a request.
  * @throws UsageError if the reason is invalid, or missing with `--force`
  */
-export function reasonParams({ force, reason }: ReasonOptions): Record<string, string> {
+export function reasonParams({ force, reason }: ReasonOptions): ReasonOptions {
   if (force === true && reason === undefined)
     throw new UsageError('--force needs a reason for the journal: --force --reason "why"')
   const problem = reasonProblem(reason)
   if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
-  return { ...(force === true ? { force: '1' } : {}), ...(reason === undefined ? {} : { reason }) }
+  return { force, reason }
 }

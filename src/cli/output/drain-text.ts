@@ -25,7 +25,7 @@ export function progressText(drain: DrainReport): string {
   return parts.length === 0 ? 'nothing left' : parts.join('; ')
 }
 
-export function drainsText({ drains, silent }: DrainList): string {
+export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silent'>): string {
   const rows = drains.map(one => {
     const isSuspended = one.heldBack !== undefined
     const suspension = isSuspended ? 'in traffic: its pool has no other live server' : ''

@@ -1,12 +1,5 @@
-import {
-  type ApiBackend,
-  askPeer,
-  CERTIFICATES_PATH,
-  NotFoundError,
-  RefusedError,
-  type RingKeys,
-  startPeerApi,
-} from '../../api/index.ts'
+import { type ApiBackend, NotFoundError, RefusedError, toRawRequest } from '../../api/index.ts'
+import { askPeer, type RingKeys, startPeerApi } from '../../api/server.ts'
 import { componentLog, formatAddress, type Log, messageOf, type Scope } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
@@ -61,8 +54,7 @@ export async function startPeers(
   const askAsBalancer = ring && balancerKey && ask({ keys: [balancerKey] })
   return {
     askNode: ask(ring),
-    askBalancer:
-      askAsBalancer && (node => askAsBalancer(node, { method: 'GET', path: CERTIFICATES_PATH })),
+    askBalancer: askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
   }
 }
 

@@ -1,6 +1,5 @@
 /** The part of the address after `#`: `code` is a link's code, and `at` a Unix time in ms. */
 import { effect } from '@preact/signals'
-import type { ReportMoment } from '../../api/index.ts'
 import { login, past, wantedMs } from '../state.ts'
 import { type AgentError, ask, logIn } from './agent.ts'
 
@@ -48,7 +47,7 @@ function writeAddress(): void {
 }
 
 async function loadPast(atMs: number): Promise<void> {
-  const answer = await ask<ReportMoment>(`/v1/report?at=${atMs}`).catch((error: AgentError) => ({
+  const answer = await ask('GET /v1/report', { at: atMs }).catch((error: AgentError) => ({
     error: error.status === 404 ? 'This balancer has no record of that time.' : `${error.message}.`,
   }))
   if (wantedMs.peek() === atMs) past.value = { ...answer, atMs }

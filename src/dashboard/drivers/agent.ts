@@ -1,6 +1,8 @@
 /** Requests to the agent, and the key for them. */
 import { effect } from '@preact/signals'
-import { contact, isVisible, liveReport, type Login, login, refusal } from '../state.ts'
+import type { AnswerOf, ClientRequestOf, EndpointFor, Login } from '../../api/index.ts'
+import { toRawRequest } from '../../api/raw-request.ts'
+import { contact, isVisible, liveReport, login, refusal } from '../state.ts'
 import { printable } from '../words.ts'
 
 const STORED = 'muster-login'
@@ -18,10 +20,7 @@ export class AgentError extends Error {
 export async function logIn(code: string | null): Promise<void> {
   let problem = ''
   if (code !== null)
-    await ask<Login>('/v1/login', {
-      method: 'POST',
-      headers: { authorization: `Bearer ${code}` },
-    }).then(
+    await ask('POST /v1/login', {}, { headers: { authorization: `Bearer ${code}` } }).then(
       store,
       () => (problem = 'This link does not work. A link works only once, and only for ten minutes.'),
     )
@@ -47,17 +46,19 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
   throw new AgentError(response.status, error || `The answer has the status ${response.status}`)
 }
 
-export async function ask<T>(path: string, init?: RequestInit): Promise<T> {
-  return parse(await (await request(path, init)).text())
+/** Sends a request of the table in `api/routes.ts`. @throws AgentError */
+export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
+  endpoint: E,
+  query: ClientRequestOf<E>,
+  init?: RequestInit,
+): Promise<AnswerOf<E>> {
+  const { method, path } = toRawRequest(endpoint, query)
+  return parse(await (await request(path, { ...init, method })).text())
 }
 
 /** Reads JSON from the agent. All texts pass here, so no view has to clean them. */
 export function parse<T>(json: string): T {
   return JSON.parse(json, (_key, value) => (typeof value === 'string' ? printable(value) : value)) as T
-}
-
-export function pathOf(path: string, query: Record<string, string>): string {
-  return `${path}?${new URLSearchParams(query).toString()}`
 }
 
 /** Runs `step` again and again, with a pause between. @returns a function that ends this */

@@ -1,6 +1,6 @@
 /** Keeps the live state of the page up to date. */
 import { batch, effect } from '@preact/signals'
-import type { ReportEvent, ReportMoment, TrafficHistory, TrafficSample } from '../../api/index.ts'
+import type { ReportEvent, TrafficHistory, TrafficSample } from '../../api/index.ts'
 import {
   contact,
   HOUR_MS,
@@ -36,7 +36,7 @@ export function followAgent(): void {
 
 async function readOnce(ended: AbortSignal): Promise<void> {
   const signal = AbortSignal.any([ended, AbortSignal.timeout(SILENCE_MS_MAX)])
-  const data = await ask<ReportMoment>('/v1/report', { signal })
+  const data = await ask('GET /v1/report', {}, { signal })
   batch(() => takeEvent({ event: 'report', data }))
 }
 
@@ -53,7 +53,7 @@ async function readStream(ended: AbortSignal): Promise<never> {
     const { body } = await request('/v1/stream', { signal })
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader()
     // If this request fails, the charts begin with the next sample.
-    ask<TrafficHistory>('/v1/traffic', { signal }).then(takeHistory, () => {})
+    ask('GET /v1/traffic', {}, { signal }).then(takeHistory, () => {})
     for (let rest = ''; ; ) {
       const text = (await reader?.read())?.value
       if (text === undefined) throw new Error('the stream has ended')

@@ -1,6 +1,6 @@
 /** The browser's tab: its title, its icon, its colours, and whether somebody can see it. */
 import { effect } from '@preact/signals'
-import { headlineOf } from '../../api/report.ts'
+import { headlineOf } from '../../api/headline.ts'
 import { type Headline, liveHeadline } from '../headline.ts'
 import { isDark, isVisible, liveReport } from '../state.ts'
 

@@ -2,7 +2,8 @@
 import { computed, effect, signal, useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { HostReport, ReportServer } from '../../api/index.ts'
-import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
+import { toRawRequest } from '../../api/raw-request.ts'
+import { ask, repeatWhileVisible } from '../drivers/agent.ts'
 import { isLive, liveReport, login, opened, readyIds, report, traffic } from '../state.ts'
 import { amount, bytes, percent, quoted, sentence } from '../words.ts'
 import { Action } from './action.tsx'
@@ -114,7 +115,7 @@ function LiveParts({ server, pool }: Subject) {
           label="Restart"
           command={`muster restart ${quoted(supervised.name)} --on ${quoted(node)}`}
           method="POST"
-          path={pathOf('/v1/restart', { service: supervised.name, node })}
+          path={toRawRequest('POST /v1/restart', { service: supervised.name, node }).path}
           done="The restart is ordered. The last server of a pool may wait for another one."
         />
       )}
@@ -144,7 +145,7 @@ function LiveParts({ server, pool }: Subject) {
 }
 
 function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
-  const pathInPool = pathOf('/v1/drain', { server: name, pool })
+  const pathInPool = toRawRequest('POST /v1/drain', { server: name, pool }).path
   const undoInPool = report.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
   if (state === 'drained' && undoInPool) return <Action {...undoInPool} /> // drains in other pools stay
   if (state === 'drained')
@@ -153,7 +154,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
         label="Take it back"
         command={`muster drain --undo ${quoted(name)}`}
         method="DELETE"
-        path={pathOf('/v1/drain', { server: name })}
+        path={toRawRequest('DELETE /v1/drain', { server: name }).path}
       />
     )
   if (isCutOff) return null // the trouble is here, and a drain would not reach the other hosts
@@ -226,7 +227,7 @@ function useHost(node: string | undefined): { host?: HostReport; error?: string 
     answer.value = {}
     if (node === undefined) return undefined
     return repeatWhileVisible(HOST_POLL_MS, async ended => {
-      const fresh = await ask<HostReport>(pathOf('/v1/host', { node }), { signal: ended }).then(
+      const fresh = await ask('GET /v1/host', { node }, { signal: ended }).then(
         host => ({ host }),
         (error: Error) => ({ error: error.message }),
       )

@@ -1,8 +1,8 @@
 /** The raw facts on a server's card: its log, and the evidence of `muster why`. */
 import { useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
-import type { LogLineReport, LogPage, WhyEvidence, WhyFact, WhyReport } from '../../api/index.ts'
-import { ask, pathOf, repeatWhileVisible } from '../drivers/agent.ts'
+import type { LogLineReport, WhyEvidence, WhyFact } from '../../api/index.ts'
+import { ask, repeatWhileVisible } from '../drivers/agent.ts'
 import { clock, duration, quoted } from '../words.ts'
 
 const LINES_MAX = 60
@@ -24,9 +24,9 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
   useEffect(() => {
     let after: string | undefined
     return repeatWhileVisible(PAUSE_MS, async signal => {
-      const from = after === undefined ? { last: `${LINES_MAX}` } : { after, wait: '4000' }
+      const from = after === undefined ? { last: LINES_MAX } : { after, wait: 4_000 }
       try {
-        const page = await ask<LogPage>(pathOf('/v1/logs', { node, service, ...from }), { signal })
+        const page = await ask('GET /v1/logs', { node, service, ...from }, { signal })
         const kept = after === undefined ? [] : (lines.peek() ?? [])
         lines.value = [...kept, ...page.lines].slice(-LINES_MAX)
         after = page.more ? undefined : page.next // skips ahead if the service writes faster
@@ -72,7 +72,7 @@ export function Evidence({ name }: { name: string }) {
   const text = useSignal('')
   const load = async () => {
     text.value = 'Asking…'
-    text.value = await ask<WhyReport>(pathOf('/v1/why', { what: name })).then(
+    text.value = await ask('GET /v1/why', { what: name }).then(
       ({ verdict, evidence }) => [verdict.sentence, ...evidence.map(evidenceText)].join('\n\n'),
       (error: Error) => error.message,
     )

@@ -93,11 +93,8 @@ export function lastRemoval({ facts, name }: Case) {
 }
 
 /** Returns the changes of servers in a record. */
-export function changesIn({
-  kind,
-  changes,
-}: HistoryRecord): readonly Readonly<Record<string, unknown>>[] {
-  return kind === 'receipt' && Array.isArray(changes) ? (changes as Record<string, unknown>[]) : []
+export function changesIn(record: HistoryRecord) {
+  return record.kind === 'receipt' ? record.changes : []
 }
 
 function memberNameOf({ pool, name, address }: ServerFacts): string {

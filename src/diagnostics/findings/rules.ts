@@ -1,5 +1,5 @@
 /** Lists of rules for findings. In each list, causes come before their symptoms. */
-import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
+import type { WhySeverity } from '../../api/index.ts'
 import { isBalancer as hasBalancerRole, unreadyPoolsIn } from '../../cluster/index.ts'
 import {
   type BalancerProblem,
@@ -81,18 +81,18 @@ export function unknownPool({ facts: { pools, balancer }, member }: Case): strin
 }
 
 /** Returns the server's last command, if it was a drain that was refused recently. */
-export function refusedDrain(c: Case): HistoryRecord | undefined {
-  const command = c.facts.records.findLast(one => one.kind === 'command' && isAbout(one['server'], c))
-  const why = command?.['why'] as { readonly code?: unknown } | undefined
-  const isRefused = why?.code === 'below-minimum'
+export function refusedDrain(c: Case) {
+  const commands = c.facts.records.filter(record => record.kind === 'command')
+  const command = commands.findLast(({ server }) => isAbout(server, c))
+  const isRefused = command?.why?.code === 'below-minimum'
   return command !== undefined && isRefused && isRecent(c, command.at) ? command : undefined
 }
 
 export function recentFailures(c: Case): number {
-  const records = c.facts.records.filter(
-    one => one.kind === 'member' && one['member'] === c.member?.name,
-  )
-  return records.filter(one => one['event'] === 'failed' && isRecent(c, one.at)).length
+  const records = c.facts.records.filter(record => record.kind === 'member')
+  return records.filter(
+    ({ member, event, at }) => member === c.member?.name && event === 'failed' && isRecent(c, at),
+  ).length
 }
 
 function isRecent({ facts }: Case, at: string): boolean {

@@ -175,7 +175,7 @@ function memberFacts(
   const { serf, clock, balancer } = sources
   const { name, ip, status, tags, goneAtMs } = member
   const { endpoints, refused } = readEndpoints(tags, defaultPoolOf(sources))
-  const change = records.findLast(record => record['member'] === name && hasNewStatus(record, status))
+  const change = records.findLast(record => hasNewStatus(record, name, status))
   const recordAgeMs = change && Math.max(0, clock.wallMs() - Date.parse(change.at))
   const statusAgeMs = goneAtMs > 0 ? clock.nowMs() - goneAtMs : recordAgeMs
   const problems = [...refused]
@@ -201,10 +201,9 @@ function memberFacts(
   }
 }
 
-function hasNewStatus({ kind, before, after }: HistoryRecord, status: string): boolean {
-  const statusIn = (member: unknown) =>
-    (member as { readonly status?: unknown } | null | undefined)?.status
-  return kind === 'member' && statusIn(after) === status && statusIn(before) !== status
+function hasNewStatus(record: HistoryRecord, member: string, status: string): boolean {
+  if (record.kind !== 'member' || record.member !== member) return false
+  return record.after.status === status && record.before?.status !== status
 }
 
 function clusterFacts(sources: Sources, isQuick: boolean): ClusterFacts {

@@ -1,0 +1,260 @@
+/** Makes schema/openapi.json and docs/api.md from the table in `src/api/routes.ts`. */
+import * as z from 'zod'
+import * as answers from '../src/api/answers/index.ts'
+import type { Caller, Route } from '../src/api/route.ts'
+import { ROUTES } from '../src/api/routes.ts'
+
+type Schema = z.core.JSONSchema.JSONSchema
+
+interface Parameter {
+  readonly name: string
+  readonly required: boolean
+  readonly description: string | undefined
+  readonly schema: Schema
+}
+
+const SCHEMAS = '#/components/schemas/'
+const MEDIA_TYPES = { json: 'application/json', metrics: 'text/plain', events: 'text/event-stream' }
+const CALLERS: Readonly<Record<Caller, string>> = {
+  socket:
+    "A local user who can open the agent's unix socket, `/run/muster/agent.sock`: root, or the agent's user. It needs no key.",
+  metrics: 'A key from `muster dashboard --metrics`.',
+  viewer: 'A key for which a link from `muster dashboard --view` was exchanged.',
+  operator:
+    'A key for which a link from `muster dashboard` was exchanged. Its changes are in the history, with its user.',
+  link: 'The code in a link from `muster dashboard`.',
+  ring: 'Another agent, on port 7947. It uses TLS 1.3 with a key that is derived from the ring key or the balancer key.',
+  balancer: 'Another agent, if its key is derived from the balancer key.',
+}
+const KEYED_CALLERS: readonly Caller[] = ['metrics', 'viewer', 'operator', 'link']
+const NODE: Parameter = {
+  name: 'node',
+  required: false,
+  description: 'The member that is to answer. The agent passes the request on, which needs a ring key.',
+  schema: { type: 'string' },
+}
+
+const routes = Object.entries<Route>(ROUTES)
+
+/** Returns `schema/openapi.json`, in OpenAPI 3.1. */
+export function openApiDocument(): string {
+  const paths: Record<string, Record<string, object>> = {}
+  for (const [endpoint, route] of routes) {
+    const [method = '', path = ''] = endpoint.toLowerCase().split(' ')
+    paths[path] = { ...paths[path], [method]: operationOf(endpoint, route) }
+  }
+  const callers = Object.entries(CALLERS).map(([name, who]) => `- \`${name}\`: ${who}`)
+  const description = ['`x-rights` lists who may send a request:', ...callers].join('\n')
+  const key = {
+    type: 'http',
+    scheme: 'bearer',
+    description: 'A key or a code from `muster dashboard`.',
+  }
+  const document = {
+    openapi: '3.1.0',
+    info: { title: "Muster's agent", version: 'v1', description },
+    servers: [{ url: 'http://127.0.0.1:7374', description: 'The setting `api.listen`.' }],
+    paths,
+    components: { schemas: answerSchemas(), securitySchemes: { key } },
+  }
+  return `${JSON.stringify(document, undefined, 2)}\n`
+}
+
+/** Returns `docs/api.md`. */
+export function apiDocument(): string {
+  const callers = Object.entries(CALLERS).map(([name, who]) => [`\`${name}\``, who])
+  const overview = routes.map(([endpoint, { rights, summary }]) => [
+    linkTo(endpoint),
+    rights.join(', '),
+    summary,
+  ])
+  const blocks = [
+    HEAD,
+    '## Who may ask',
+    table(['Caller', 'Is'], callers),
+    KEYS_AND_ERRORS,
+    '## Requests',
+    table(['Request', 'Callers', 'What it does'], overview),
+    ...routes.flatMap(([endpoint, route]) => requestSection(endpoint, route)),
+    '## Answers',
+    ...Object.entries(answerSchemas()).flatMap(([name, schema]) => [
+      `### ${name}`,
+      ...schemaBlocks(schema),
+    ]),
+  ]
+  return `${blocks.join('\n\n')}\n`
+}
+
+const HEAD = `# The HTTP API
+
+<!-- Made from src/api/routes.ts and src/api/answers/. To renew: npx tsx scripts/renew.ts -->
+
+Each agent has this API. The command line and the dashboard use it. [schema/openapi.json](../schema/openapi.json) describes it for programs.
+
+\`\`\`sh
+sudo curl --unix-socket /run/muster/agent.sock 'http://localhost/v1/why?what=web-2'
+\`\`\`
+
+Parameters are in the URL, and unknown ones are ignored. A flag is \`1\` or \`0\`; \`true\` and \`false\` work, too. A list is separated by commas.
+A time is in milliseconds since 1970, or in ISO 8601 with a time zone.
+Answers are JSON. A later version can add fields to them. Passwords and keys in their texts are shown as \`***\`, unless the request says otherwise below.`
+
+const KEYS_AND_ERRORS = `Keys and codes are sent as \`Authorization: Bearer …\`, to \`api.listen\` or to the dashboard's address ([dashboard.md](dashboard.md)).
+With a key, the agent sets the parameter \`user\` itself.
+
+## Errors
+
+An answer whose status is not 200 is an [ErrorAnswer](#erroranswer).
+
+| Status | Meaning |
+|---|---|
+| 400, 413 | A parameter or the body is invalid, or the body has more than 64 KiB. |
+| 401, 403 | The key is not valid, or the caller may not send this request. |
+| 404, 405 | The path, the method or the name in a parameter is not known. |
+| 409 | The agent refuses the change, for example because a pool would have too few servers. |
+| 412, 422 | The plan is out of date, or the configuration is wrong. |
+| 429 | Too many streams are open. |
+| 500 | The agent or HAProxy has failed. |
+| 502 | The agent that \`node\` names does not answer. |
+| 503 | The agent starts or ends. |`
+
+function operationOf(endpoint: string, route: Route): object {
+  const { summary, rights, body, answer, format = 'json' } = route
+  const contentOf = (type: string, name: string) => ({ [type]: { schema: { $ref: SCHEMAS + name } } })
+  const keyed = rights.filter(caller => KEYED_CALLERS.includes(caller))
+  return {
+    operationId: endpoint
+      .toLowerCase()
+      .replace('/v1', '')
+      .replaceAll(/\W+(\w)/g, (_, letter: string) => letter.toUpperCase()),
+    summary,
+    'x-rights': rights,
+    security: keyed.map(role => ({ key: [role] })),
+    parameters: parametersOf(route).map(parameter => ({
+      ...parameter,
+      in: 'query',
+      ...(parameter.schema.type === 'array' && { explode: false }),
+    })),
+    requestBody: body && {
+      required: true,
+      content: { [MEDIA_TYPES.json]: { schema: jsonSchemaOf(body, 'input') } },
+    },
+    responses: {
+      200: { description: 'Success.', content: contentOf(MEDIA_TYPES[format], answer) },
+      default: { description: 'An error.', content: contentOf(MEDIA_TYPES.json, 'ErrorAnswer') },
+    },
+  }
+}
+
+function parametersOf({ query, rights }: Route): Parameter[] {
+  const { properties = {}, required = [] } = query === undefined ? {} : jsonSchemaOf(query, 'output')
+  const own = Object.entries(properties).map(([name, property]) => {
+    const { description, ...schema } = property as Schema
+    return { name, required: required.includes(name), description, schema }
+  })
+  return rights.includes('ring') ? [...own, NODE] : own
+}
+
+function jsonSchemaOf(schema: z.ZodType, io: 'input' | 'output'): Schema {
+  const { $schema: _dialect, ...made } = z.toJSONSchema(schema, { io, override: dropNoise })
+  return made
+}
+
+/** As `input`, an object allows more fields. So a client that checks answers survives a later version. */
+function answerSchemas(): Record<string, Schema> {
+  const names = z.registry<{ id: string }>()
+  for (const [id, schema] of Object.entries(answers).sort(([a], [b]) => (a < b ? -1 : 1)))
+    names.add(schema, { id })
+  const { schemas } = z.toJSONSchema(names, {
+    io: 'input',
+    uri: id => SCHEMAS + id,
+    override: dropNoise,
+  })
+  return Object.fromEntries(
+    Object.entries(schemas).map(([name, { $schema: _dialect, $id: _id, ...schema }]) => [name, schema]),
+  )
+}
+
+/** Removes what tells a reader nothing: the limits of JavaScript's integers, and the pattern of a time. */
+function dropNoise({ jsonSchema: made }: { jsonSchema: Schema }): void {
+  if (made.minimum === Number.MIN_SAFE_INTEGER) delete made.minimum
+  if (made.maximum === Number.MAX_SAFE_INTEGER) delete made.maximum
+  if (made.format === 'date-time') delete made.pattern
+}
+
+function requestSection(endpoint: string, route: Route): string[] {
+  const { summary, answer, format, body, isForBalancers, showsSecrets } = route
+  const sentences = [
+    summary,
+    isForBalancers && 'Only balancers answer it.',
+    format === 'events'
+      ? `Each event of the answer is a ${linkTo(answer)}.`
+      : `The answer is ${linkTo(answer)}.`,
+    showsSecrets && 'No secret is hidden in it.',
+  ]
+  const parameters = parametersOf(route).map(({ name, schema, required, description = '' }) => [
+    `\`${name}\``,
+    typeText(schema),
+    `${required ? '**Needed.** ' : ''}${description}`,
+  ])
+  return [
+    `### ${endpoint}`,
+    sentences.filter(Boolean).join(' '),
+    ...(parameters.length === 0 ? [] : [table(['Parameter', 'Takes', 'Meaning'], parameters)]),
+    ...(body === undefined
+      ? []
+      : ['The body of the request is JSON:', ...schemaBlocks(jsonSchemaOf(body, 'input'))]),
+  ]
+}
+
+function schemaBlocks(schema: Schema): string[] {
+  const description = schema.description === undefined ? [] : [schema.description]
+  const forms = schema.oneOf ?? schema.anyOf
+  if (forms?.every(form => form.properties)) return [...description, ...forms.flatMap(schemaBlocks)]
+  if (schema.properties === undefined) return [...description, `Type: ${typeText(schema)}.`]
+  return [...description, table(['Field', 'Type', 'Meaning'], fieldRows(schema, ''))]
+}
+
+/** Lists the fields of an object, and those of the objects in it that have no name. */
+function fieldRows(schema: Schema, parent: string): string[][] {
+  const { properties = {}, required = [], items, additionalProperties: values, anyOf = [] } = schema
+  const own = Object.entries(properties as Record<string, Schema>).flatMap(([name, field]) => {
+    const path = parent === '' ? name : `${parent}.${name}`
+    const type = `${typeText(field)}${required.includes(name) ? '' : ', optional'}`
+    return [[`\`${path}\``, type, field.description ?? ''], ...fieldRows(field, path)]
+  })
+  return [
+    ...own,
+    ...anyOf.flatMap(form => fieldRows(form, parent)),
+    ...(isSchema(items) ? fieldRows(items, `${parent}[]`) : []),
+    ...(isSchema(values) ? fieldRows(values, `${parent}.<name>`) : []),
+  ]
+}
+
+function typeText(schema: Schema): string {
+  const { $ref, type, items, additionalProperties: values, minimum, maximum } = schema
+  const words = schema.const === undefined ? schema.enum : [schema.const]
+  const forms = schema.oneOf ?? schema.anyOf
+  if ($ref !== undefined) return linkTo($ref.slice(SCHEMAS.length))
+  if (words !== undefined) return words.map(word => `\`${String(word)}\``).join(' or ')
+  if (forms !== undefined) return forms.map(typeText).join(' or ')
+  if (isSchema(items)) return `list of ${typeText(items)}`
+  if (isSchema(values)) return `map of ${typeText(values)}`
+  if (schema.format === 'date-time') return 'time in ISO 8601'
+  if (maximum !== undefined) return `${String(type)} from ${minimum} to ${maximum}`
+  return type === 'string' ? 'text' : String(type ?? 'any value')
+}
+
+function isSchema(value: unknown): value is Schema {
+  return typeof value === 'object' && !Array.isArray(value)
+}
+
+function linkTo(heading: string): string {
+  return `[${heading}](#${heading.toLowerCase().replaceAll('/', '').replaceAll(' ', '-')})`
+}
+
+function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  const line = (cells: readonly string[]) =>
+    `| ${cells.map(cell => cell.replaceAll('|', '\\|')).join(' | ')} |`
+  return [line(head), `|${'---|'.repeat(head.length)}`, ...rows.map(line)].join('\n')
+}

@@ -1,0 +1,15 @@
+/** Lists that code needs at run time. They have a file of their own, so that nobody loads the schemas for them. */
+
+/** The kinds of journal records. */
+export const HISTORY_KINDS = [
+  'member',
+  'service',
+  'receipt',
+  'command',
+  'guard',
+  'check',
+  'agent',
+  'harm',
+] as const
+
+export const ROLES = ['operator', 'viewer', 'metrics'] as const

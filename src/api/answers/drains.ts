@@ -1,0 +1,61 @@
+import * as z from 'zod'
+import { boolean, type Infer, integer, isoTime, number, text, texts } from './common.ts'
+
+export const BalancerDrain = z
+  .object({
+    name: text,
+    sessions: integer,
+    oldestMs: number.optional(),
+    bound: boolean.describe(
+      'True if clients that are bound to the server, for example by a cookie, still send requests.',
+    ),
+    open: boolean.describe('True if new clients are still sent to the server.'),
+    confirmed: boolean.describe('True if the balancer has stored the drain.'),
+  })
+  .describe('A drain on one balancer.')
+export type BalancerDrain = Infer<typeof BalancerDrain>
+
+export const DrainReport = z
+  .object({
+    server: text.describe('The name of a member or a server, or an address.'),
+    pool: text.optional().describe('Absent: the server is drained in all pools.'),
+    by: text.describe('The operator, for example `root@lb-1`.'),
+    since: isoTime,
+    reason: text.optional(),
+    until: isoTime.optional().describe("The time until which the operator's command waits."),
+    forced: boolean.describe(
+      'True with `--force`: the server stays drained even if too few servers are left.',
+    ),
+    takenBack: boolean.describe('True if the drain was undone.'),
+    sessions: integer.describe(
+      'Number of open requests and tunnels, on all balancers that have answered.',
+    ),
+    oldestMs: number.optional().describe('Age of the oldest of these requests.'),
+    done: boolean.describe(
+      'True if every balancer has confirmed the drain and none has a request for the server.',
+    ),
+    heldBack: text
+      .optional()
+      .describe('A pool in which the drain is suspended, because the pool has no other live server.'),
+    balancers: z.array(BalancerDrain),
+    silent: texts.describe('Balancers that are alive but have not answered.'),
+  })
+  .describe('A server that an operator drains on all balancers.')
+export type DrainReport = Infer<typeof DrainReport>
+
+export const UndoneDrains = z.object({
+  drains: z.array(DrainReport),
+  silent: texts.describe('Balancers that are alive but have not answered.'),
+})
+export type UndoneDrains = Infer<typeof UndoneDrains>
+
+export const DrainList = UndoneDrains.extend({
+  more: z
+    .literal(true)
+    .optional()
+    .describe('The list is not complete. To find the others, ask for one `server`.'),
+  answered: texts.describe('Balancers that have listed their drains.'),
+})
+export type DrainList = Infer<typeof DrainList>
+
+export const LeaveAllowed = z.object({ leave: z.literal('this node may leave') })

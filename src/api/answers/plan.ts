@@ -1,0 +1,83 @@
+import * as z from 'zod'
+import { boolean, type Infer, integer, isoTime, number, text, texts } from './common.ts'
+
+export const SettingReport = z
+  .object({
+    path: text.describe('For example `balancer.pools.web.timeouts.server`.'),
+    from: z
+      .unknown()
+      .optional()
+      .describe('The value in force. Absent: the default. Durations are in milliseconds.'),
+    to: z.unknown().optional().describe('The value in the configuration file. Absent: the default.'),
+    where: text.optional().describe('File, line and column of the new value: `muster.yaml:12:3`.'),
+  })
+  .describe("A setting whose value in the agent's configuration file is not yet in force.")
+export type SettingReport = Infer<typeof SettingReport>
+
+export const PlanReport = z
+  .object({
+    id: text.describe(
+      '`apply` with this id fails if the plan is out of date. Empty if there is no balancer.',
+    ),
+    method: z
+      .enum(['nothing', 'runtime', 'reload', 'file'])
+      .describe(
+        "`runtime`: HAProxy gets commands, but is not reloaded. `file`: only HAProxy's configuration file is written.",
+      ),
+    reasons: texts.describe('Why HAProxy must be reloaded, or why only its file is written.'),
+    commands: texts.describe("Commands for HAProxy's socket, in order."),
+    before: text.describe("HAProxy's configuration file before the change."),
+    after: text,
+    refusal: text
+      .optional()
+      .describe(
+        "HAProxy's error message with file and line. Absent if HAProxy accepts the file `after`.",
+      ),
+    warning: text.optional().describe('A problem in the file `after` that HAProxy does not report.'),
+    settings: z.array(SettingReport),
+    services: texts.describe('Changes to the services of this host, one sentence for each.'),
+    newInstances: texts.optional().describe('The names of the services that get a new instance.'),
+    releases: texts
+      .optional()
+      .describe('The services in `newInstances` that have a command `release`.'),
+    restart: texts.describe('Changed settings that need a restart of the agent.'),
+    generation: integer
+      .optional()
+      .describe('Only for a rollback: the number of the earlier configuration.'),
+  })
+  .describe('The changes that `apply` would make.')
+export type PlanReport = Infer<typeof PlanReport>
+
+export const ReceiptReport = z
+  .object({
+    id: text,
+    actor: text.describe('`muster`, or who requested the change, for example an operator.'),
+    method: z
+      .enum(['runtime', 'reload', 'file'])
+      .describe('`file`: HAProxy got no commands and no reload.'),
+    reasons: texts.describe('Why a reload was needed.'),
+    commands: texts,
+    tookMs: number,
+  })
+  .describe('A change that was applied to HAProxy.')
+export type ReceiptReport = Infer<typeof ReceiptReport>
+
+export const ApplyReport = z.object({
+  plan: PlanReport,
+  isApplied: boolean.describe('False for a dry run.'),
+  receipt: ReceiptReport.optional().describe('Absent if HAProxy did not need to change.'),
+})
+export type ApplyReport = Infer<typeof ApplyReport>
+
+export const GenerationReport = z
+  .object({
+    number: integer,
+    at: isoTime,
+    actor: text,
+    digest: text.describe('Equal configurations have the same digest.'),
+    isCurrent: boolean,
+  })
+  .describe('A configuration of the balancer that is or was in force.')
+export type GenerationReport = Infer<typeof GenerationReport>
+
+export const GenerationList = z.object({ generations: z.array(GenerationReport) })

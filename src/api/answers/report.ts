@@ -1,0 +1,218 @@
+/**
+ * All pools and their traffic as one balancer sees them: the data of the dashboard, `muster top` and `/metrics`.
+ * Times are Unix times in ms by the agent's clock. Texts can come from strangers.
+ */
+import * as z from 'zod'
+import { boolean, type Infer, integer, number, text, texts } from './common.ts'
+
+export const Harm = z
+  .enum(['none', 'reserve', 'users'])
+  .describe(
+    '`users`: requests wait or fail now. `reserve`: something is missing, or a few requests fail. ' +
+      '`none`: nothing is missing and no request fails. docs/dashboard.md has the exact limits.',
+  )
+export type Harm = Infer<typeof Harm>
+
+export const Verdict = z
+  .object({
+    harm: Harm,
+    trouble: text.describe('The trouble, such as `web-2 keeps crashing.` Or `All is well.`'),
+    users: text.describe(
+      'The effect on users, such as `Users are not affected.` Can be empty if all is well.',
+    ),
+    detail: text.describe('The cause as a quote, and what still works.'),
+    sinceMs: number
+      .optional()
+      .describe('The start of the trouble. It stays for ten minutes after the trouble is over.'),
+    server: text.optional().describe('The `id` of the server that the trouble is about.'),
+  })
+  .describe('The headline of the report.')
+export type Verdict = Infer<typeof Verdict>
+
+export const ReportStep = z.object({
+  advice: text.describe('For example `Read its log.`'),
+  command: text.optional(),
+})
+export type ReportStep = Infer<typeof ReportStep>
+
+export const ReportBalancer = z.object({
+  name: text,
+  problem: text.optional().describe('A trouble of the balancer itself, in a few words.'),
+  isDown: boolean.optional().describe('True while its HAProxy is down. Nothing is measured then.'),
+})
+export type ReportBalancer = Infer<typeof ReportBalancer>
+
+export const ReportServer = z.object({
+  id: text.describe('Pool, member and port, such as `web/web-2:3000`. Only `port: auto` changes it.'),
+  name: text.describe('The name for `muster why` and `muster drain`.'),
+  member: text
+    .optional()
+    .describe('Absent for a server that the template lists itself. Nothing can be done with it.'),
+  address: text.optional(),
+  state: z
+    .enum(['ready', 'drained', 'draining', 'out'])
+    .describe('`drained`: by an operator, who can take it back. `draining`: by its own agent.'),
+  needsLook: boolean.describe('True if somebody should look at the server. It can still be `ready`.'),
+  note: text.describe('A few words, such as `keeps crashing`. Empty if all is well.'),
+  sentence: text.optional().describe('The sentence of `muster why`. Absent if all is well.'),
+  errorLine: text.optional().describe('The line of its log that explains its last crash.'),
+  isSlow: boolean
+    .optional()
+    .describe(
+      'True if it gets less traffic, because it is slow. Its figures then always have `answerMs`.',
+    ),
+  isCutOff: boolean
+    .optional()
+    .describe('True if this node is cut off from its agent. The server itself may be well.'),
+  unreachable: text
+    .optional()
+    .describe('Why its agent cannot be asked for a restart, logs or figures. Absent: it can.'),
+})
+export type ReportServer = Infer<typeof ReportServer>
+
+export const ReportPool = z.object({
+  name: text,
+  servers: z
+    .array(ReportServer)
+    .describe('Sorted by name. A server that has crashed stays in the list.'),
+})
+export type ReportPool = Infer<typeof ReportPool>
+
+export const ReportRoute = z
+  .object({
+    host: text.optional().describe('Absent: all other names.'),
+    path: text.optional(),
+    pool: text,
+    certificateEndMs: number.optional(),
+  })
+  .describe('Where requests for a host name and a path go.')
+export type ReportRoute = Infer<typeof ReportRoute>
+
+export const ReportAction = z.object({
+  label: text.describe('The text of the button.'),
+  command: text.describe('The same action on the command line.'),
+  method: z.enum(['POST', 'DELETE']),
+  path: text.describe('With its parameters, such as `/v1/drain?server=api-2`.'),
+})
+export type ReportAction = Infer<typeof ReportAction>
+
+export const ReportJob = z
+  .object({
+    title: text.describe('For example `Draining api-2`.'),
+    note: text.describe('For example `3 requests left` or `1 of 4 hosts done`.'),
+    progress: number.optional().describe('From 0 to 1. Absent: not known.'),
+    stop: ReportAction.optional().describe('Absent if the job cannot be stopped.'),
+  })
+  .describe('A drain, a restart or a deploy that runs now.')
+export type ReportJob = Infer<typeof ReportJob>
+
+export const ReportChange = z.object({
+  atMs: number,
+  what: text.describe('Repeats are folded, such as `web-2 crashed, 4 times`.'),
+  why: text,
+  who: text.describe('Empty if no person did it.'),
+  isTrouble: boolean,
+})
+export type ReportChange = Infer<typeof ReportChange>
+
+export const HealthReport = z
+  .object({
+    name: text.optional().describe('The setting `dashboard.name`.'),
+    colour: text.optional().describe('The setting `dashboard.colour`.'),
+    node: text.describe('The balancer that reports.'),
+    hears: z
+      .object({ alive: integer, all: integer })
+      .describe(
+        'Numbers of members that this node hears, and that it should hear. Both count this node.',
+      ),
+    verdict: Verdict,
+    next: ReportStep.optional().describe('The next step for the trouble of the headline.'),
+    problems: z
+      .array(z.object({ sentence: text, server: text.optional() }))
+      .describe(
+        'The troubles that the headline does not name, each with its cause. The worst is first. At most 20.',
+      ),
+    addresses: texts.describe('The addresses on which this balancer takes requests, such as `:443`.'),
+    balancers: z.array(ReportBalancer).describe('This node is first.'),
+    pools: z.array(ReportPool),
+    routes: z.array(ReportRoute),
+    jobs: z.array(ReportJob),
+    changes: z
+      .array(ReportChange)
+      .describe(
+        'The changes of the last hour, but at least the last five. The newest is first. At most 50.',
+      ),
+  })
+  .describe('All that the dashboard shows, except figures of traffic.')
+export type HealthReport = Infer<typeof HealthReport>
+
+export const Figures = z.object({
+  requests: number.describe('All requests a second.'),
+  failed: number.describe('Failed requests a second.'),
+  waiting: number.describe('Number of requests that wait for a server.'),
+  answerMs: number
+    .optional()
+    .describe(
+      'Mean time to the first byte. Absent with less than 10 requests a second, because it would be old.',
+    ),
+})
+export type Figures = Infer<typeof Figures>
+
+export const TrafficSample = z
+  .object({
+    atMs: number,
+    total: Figures,
+    pools: z.record(text, Figures),
+    servers: z
+      .record(text, Figures)
+      .optional()
+      .describe('By `id`. In large pools they are read less often. Absent: the last ones still hold.'),
+    balancers: z
+      .record(text, number)
+      .describe('Requests a second of the other balancers, if they have answered.'),
+  })
+  .describe('The traffic of this balancer.')
+export type TrafficSample = Infer<typeof TrafficSample>
+
+export const PastFigures = Figures.extend({ atMs: number })
+
+export const TrafficHistory = z
+  .object({
+    seconds: z.array(PastFigures).describe('Each second of the last ten minutes.'),
+    hour: z.array(PastFigures).describe('Each ten seconds of the last hour.'),
+    totals: z
+      .record(text, z.object({ requests: number, failed: number }))
+      .describe("Numbers of requests since the agent's start, by pool. A reload does not reset them."),
+  })
+  .describe('The oldest figures are first. Times without an agent or HAProxy are missing.')
+export type TrafficHistory = Infer<typeof TrafficHistory>
+
+export const ReportMoment = z.object({
+  atMs: number,
+  report: HealthReport,
+  traffic: TrafficSample.optional().describe('With `servers`. Absent if nothing was measured then.'),
+})
+export type ReportMoment = Infer<typeof ReportMoment>
+
+export const ReportEvent = z
+  .discriminatedUnion('event', [
+    z
+      .object({ event: z.literal('report'), data: ReportMoment })
+      .describe('The first event, and one at each change.'),
+    z.object({ event: z.literal('traffic'), data: TrafficSample }).describe('Each second.'),
+    z
+      .object({ event: z.literal('bye'), data: z.object({ why: z.enum(['handover', 'stop']) }) })
+      .describe(
+        'The agent ends. With `handover`, HAProxy keeps running and another agent will follow.',
+      ),
+  ])
+  .describe('A server-sent event. Its `data` is JSON.')
+export type ReportEvent = Infer<typeof ReportEvent>
+
+export const Headline = z.object({
+  verdict: Verdict.optional().describe('Absent if no balancer '),
+})
+
+export const Metrics = z
+  .string()
+  .describe('The text format of Prometheus. docs/dashboard.md lists the metrics.')

@@ -1,0 +1,95 @@
+import * as z from 'zod'
+import { CertificateReport } from './certificates.ts'
+import { boolean, type Infer, integer, number, text, texts, Why } from './common.ts'
+import { FindingReport } from './why.ts'
+
+export const ServiceReport = z.object({
+  name: text,
+  state: text,
+  pid: integer.optional(),
+  restarts: integer.optional(),
+  reason: text.optional(),
+  why: Why.optional().describe('`reason` as a code.'),
+  pool: text.optional(),
+  port: integer.optional(),
+  hasRelease: boolean.optional().describe('True if the service has a command `release`.'),
+})
+export type ServiceReport = Infer<typeof ServiceReport>
+
+export const ServerReport = z.object({
+  name: text.describe(
+    "The member's name, or `member:port` if the member has several servers in the pool.",
+  ),
+  address: text,
+  state: text,
+  reason: text,
+  why: Why.optional().describe('`reason` as a code.'),
+  slot: text.optional().describe("The server's name in HAProxy, if the template uses `slots`."),
+  sessions: integer.optional(),
+  id: text.optional().describe('Pool, member and port, for example `web/web-2:3000`.'),
+})
+export type ServerReport = Infer<typeof ServerReport>
+
+export const PoolReport = z.object({
+  name: text,
+  retries: integer
+    .optional()
+    .describe("Number of retries since HAProxy's last start or reload. Updated every 5 s."),
+  waiting: integer.optional().describe('Number of requests that wait for a server.'),
+  servers: z.array(ServerReport),
+  staticServers: z
+    .array(z.object({ name: text, address: text, state: text }))
+    .optional()
+    .describe('Servers that the template lists itself. They belong to no member.'),
+})
+export type PoolReport = Infer<typeof PoolReport>
+
+export const BalancerReport = z.object({
+  haproxy: z.object({
+    pid: integer.optional(),
+    version: text.optional(),
+    state: text,
+    reloads: integer,
+    oldWorkers: z
+      .array(z.object({ pid: integer, sessions: integer, ageMs: number }))
+      .optional()
+      .describe('Workers that still have open sessions from before a reload.'),
+  }),
+  pools: z.array(PoolReport),
+  certificates: z.array(CertificateReport).optional(),
+  refused: integer
+    .optional()
+    .describe("Number of invalid endpoints and tags since the agent's start. The log has the reasons."),
+  guards: texts
+    .optional()
+    .describe('Sentences about how Muster protects pools now, for example from a flapping server.'),
+  drifts: texts
+    .optional()
+    .describe('Sentences about changes that somebody else made in HAProxy. The newest is last.'),
+  lacksAccessLog: boolean
+    .optional()
+    .describe("True if the user's template has no lines for the access log."),
+  advice: texts.describe('Sentences about settings that the template lacks.'),
+})
+export type BalancerReport = Infer<typeof BalancerReport>
+
+export const AgentStatus = z.object({
+  node: text,
+  pid: integer,
+  version: text,
+  members: z
+    .object({ alive: integer, leaving: integer, left: integer, failed: integer })
+    .describe("Number of members of the ring in each of Serf's states."),
+  services: z.array(ServiceReport),
+  balancer: BalancerReport.optional().describe('Only on balancers.'),
+  warnings: texts.optional(),
+  findings: z
+    .array(FindingReport)
+    .optional()
+    .describe('Findings of `muster doctor`, made without asking other nodes. The worst is first.'),
+})
+export type AgentStatus = Infer<typeof AgentStatus>
+
+export const Version = z.object({ version: text })
+
+export const HandoverBegun = z.object({ handover: z.literal('begun') })

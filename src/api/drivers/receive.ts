@@ -1,0 +1,34 @@
+import type { IncomingMessage } from 'node:http'
+import { ApiResponseError } from '../errors.ts'
+import type { Received } from '../respond.ts'
+
+/** With all 512 connections of a server, the bodies take 32 MiB. */
+export const BODY_BYTES_MAX = 64 * 1024
+
+/** Reads the first line of a request. Node throws away a body that nobody reads, once the answer is sent. */
+export function receive(request: IncomingMessage): Received {
+  const [path = '', search] = (request.url ?? '').split('?', 2)
+  const query = new URLSearchParams(search)
+  return { method: request.method ?? '', path, query, readBody: () => readJson(request) }
+}
+
+/** The server's `requestTimeout` limits the time. */
+function readJson(request: IncomingMessage): Promise<unknown> {
+  return new Promise((resolve, reject) => {
+    const chunks: Buffer[] = []
+    let bytes = 0
+    request.on('data', (chunk: Buffer) => {
+      bytes += chunk.length
+      if (bytes <= BODY_BYTES_MAX) chunks.push(chunk)
+      else reject(new ApiResponseError(413, `body: at most ${BODY_BYTES_MAX} bytes`))
+    })
+    request.on('end', () => {
+      try {
+        resolve(JSON.parse(Buffer.concat(chunks).toString()))
+      } catch {
+        reject(new ApiResponseError(400, 'body: it is not JSON'))
+      }
+    })
+    request.on('close', () => reject(new ApiResponseError(400, 'body: it is not complete')))
+  })
+}

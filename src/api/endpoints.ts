@@ -1,0 +1,70 @@
+/** The types that follow from the table in `routes.ts`. This file has no code, so it does not load zod. */
+import type * as z from 'zod'
+import type { Infer } from './answers/common.ts'
+import type * as answers from './answers/index.ts'
+import type { ROUTES } from './routes.ts'
+
+type Routes = typeof ROUTES
+
+/** A method and a path, such as `GET /v1/status`. */
+export type Endpoint = keyof Routes
+
+/** The endpoints that this caller may use, and whose answer is JSON. */
+export type EndpointFor<Caller> = {
+  [E in Endpoint]: Routes[E] extends { format: string }
+    ? never
+    : Caller extends Routes[E]['rights'][number]
+      ? E
+      : never
+}[Endpoint]
+
+/** The parameters of a request, and its `body` if it has one. */
+export type RequestOf<E extends Endpoint> = (Routes[E] extends { query: infer Query extends z.ZodType }
+  ? Infer<Query>
+  : object) &
+  (Routes[E] extends { body: infer Body extends z.ZodType } ? { readonly body: Infer<Body> } : unknown)
+
+/** A request as a client gives it. `node` names another host that is to answer. */
+export type ClientRequestOf<E extends Endpoint> = RequestOf<E> & {
+  readonly node?: ('ring' extends Routes[E]['rights'][number] ? string : never) | undefined
+}
+
+export type AnswerOf<E extends Endpoint> = Infer<(typeof answers)[Routes[E]['answer']]>
+
+/** Calls `listener` with each event of a stream. @returns a function that ends this */
+export type Watch<Event> = (listener: (event: Event) => void) => () => void
+
+type ResultOf<E extends Endpoint> = Routes[E] extends { format: 'events' }
+  ? Watch<AnswerOf<E>>
+  : AnswerOf<E>
+
+/**
+ * One function for each route. The server has checked the rights and the request before the call.
+ * A NotFoundError becomes the status 404, and a RefusedError 409. `KeyedApi` answers a login itself.
+ */
+export type Handlers = {
+  readonly [E in Exclude<Endpoint, 'POST /v1/login'>]: (
+    request: RequestOf<E>,
+    sender: Sender,
+  ) => ResultOf<E> | Promise<ResultOf<E>>
+}
+
+export interface Sender {
+  /** The address of another agent. Undefined for all other callers. */
+  readonly ip?: string | undefined
+}
+
+/** A request as it travels. */
+export interface RawRequest {
+  readonly method: string
+  /** With parameters, for example `/v1/logs?service=web`. */
+  readonly path: string
+  /** Is sent as JSON. */
+  readonly body?: unknown
+}
+
+/** An answer as it travels. */
+export interface RawAnswer {
+  readonly status: number
+  readonly body: unknown
+}

@@ -1,0 +1,94 @@
+/**
+ * Schemas for the parameters in a URL. Each reads a text. Its output is the value that the handler
+ * gets, and that the client gives. A message is written to follow the parameter's name.
+ */
+import * as z from 'zod'
+import { reasonProblem } from './reason.ts'
+
+const SUBJECT_CHARACTERS_MAX = 256
+const MISSING = 'the parameter is missing'
+/** ISO 8601 with a time zone. */
+const TIME = /^\d{4}-\d\d-\d\dT[\d:.]{5,20}(?:Z|[+-]\d\d:?\d\d)$/
+
+export const text = z.preprocess(unlessEmpty, z.string(MISSING))
+
+/** An empty text counts as absent. */
+export const optionalText = z.preprocess(unlessEmpty, z.string().optional()).optional()
+
+/**
+ * An optional text that limits a change, such as `pool`. An empty value may come from an unset shell
+ * variable. It is refused, because too much would change without the limit.
+ */
+export const filter = z.string().min(1, 'it is empty; give a value, or leave it out').optional()
+
+/** A name or an address. */
+export const subject = z
+  .preprocess(
+    unlessEmpty,
+    z.string().max(SUBJECT_CHARACTERS_MAX, `at most ${SUBJECT_CHARACTERS_MAX} characters`).optional(),
+  )
+  .optional()
+
+export const reason = z
+  .string()
+  .refine(given => reasonProblem(given) === undefined, {
+    error: ({ input }) => reasonProblem(String(input)),
+  })
+  .optional()
+
+/** Another word is refused, so that `dry-run=yes` does not apply a change. */
+export const flag = z
+  .stringbool({ truthy: ['1', 'true'], falsy: ['0', 'false'], error: 'takes 1 or 0' })
+  .optional()
+
+/** @param range for example `z.int().max(10)` */
+export function wholeNumber(range = z.int().min(0)) {
+  return z
+    .string(MISSING)
+    .refine(isWholeNumber, { error: ({ input }) => `"${String(input)}" is not a whole number` })
+    .transform(Number)
+    .pipe(range)
+}
+
+/** A time to wait, in milliseconds. A longer one is shortened to `msMax`. */
+export function wait(msMax: number) {
+  const shortened = z
+    .int()
+    .min(0)
+    .overwrite(ms => Math.min(ms, msMax))
+  return wholeNumber(shortened).optional()
+}
+
+/** A Unix time in milliseconds. The URL can also have it in ISO 8601. */
+export const time = z
+  .string()
+  .refine(given => given === '' || !Number.isNaN(unixMsOf(given)), {
+    error: ({ input }) =>
+      `"${String(input)}" is not a time; write 2026-11-21T12:03:07Z, or milliseconds`,
+  })
+  .transform(given => (given === '' ? undefined : unixMsOf(given)))
+  .pipe(z.int().min(0).optional())
+  .optional()
+
+/** An optional list of some of these words, separated by commas. */
+export function listOf<const Word extends string>(words: readonly Word[]) {
+  const word = z.enum(words, {
+    error: ({ input }) => `"${String(input)}" is none of ${words.join(', ')}`,
+  })
+  return z
+    .preprocess((given: string) => unlessEmpty(given)?.split(','), z.array(word).optional())
+    .optional()
+}
+
+function unlessEmpty(given: string | undefined): string | undefined {
+  return given || undefined
+}
+
+function isWholeNumber(given: string): boolean {
+  return /^\d{1,16}$/.test(given) && Number.isSafeInteger(Number(given))
+}
+
+function unixMsOf(given: string): number {
+  if (isWholeNumber(given)) return Number(given)
+  return TIME.test(given) ? Math.max(0, Date.parse(given)) : Number.NaN
+}

@@ -1,0 +1,10 @@
+/** An operator's reason must fit into a Serf query. */
+const REASON_CHARACTERS_MAX = 200
+
+/** Returns an error message if an operator's reason is invalid. */
+export function reasonProblem(reason: string | undefined): string | undefined {
+  if (reason === undefined) return undefined
+  if (reason !== '' && reason.length <= REASON_CHARACTERS_MAX && !/\p{C}/u.test(reason))
+    return undefined
+  return `a reason is one line of 1 to ${REASON_CHARACTERS_MAX} characters, without control characters`
+}

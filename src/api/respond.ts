@@ -1,0 +1,104 @@
+import type * as z from 'zod'
+import { hasCode, type Log, messageOf, MusterError } from '../base/index.ts'
+import { type ApiBackend, handlersOf } from './backend.ts'
+import type { RawAnswer, Sender } from './endpoints.ts'
+import { ApiResponseError, NotFoundError, RefusedError } from './errors.ts'
+import type { Route } from './route.ts'
+
+/** A request that a server has received. */
+export interface Received extends Sender {
+  readonly method: string
+  readonly path: string
+  readonly query: URLSearchParams
+  /** Reads the JSON body. @throws ApiResponseError if it is too large, or no JSON */
+  readonly readBody: () => Promise<unknown>
+}
+
+type Handler = (request: object, sender: Sender) => unknown
+
+/** Errors that the user can solve, with their HTTP status. 422: the configuration is wrong. */
+const USER_ERRORS: Readonly<Record<string, number>> = {
+  CONFIG_INVALID: 422,
+  BALANCER_CONFIG: 422,
+  BALANCER_TEMPLATE: 422,
+  BALANCER_CONFIG_REFUSED: 422,
+  BALANCER_BIND: 422,
+  BALANCER_PLAN_STALE: 412,
+  BALANCER_RELOAD_FAILED: 500,
+  AGENT_NO_GENERATION: 404,
+  AGENT_NOT_CONFIGURABLE: 404,
+}
+
+/**
+ * Answers a request whose rights have been checked. With the parameter `node`, another agent answers it.
+ * Never throws: after an error, the answer contains the error's message. Unexpected errors are also logged.
+ * @param backend undefined while the agent starts
+ */
+export async function respond(
+  route: Route,
+  request: Received,
+  backend: ApiBackend | undefined,
+  log: Log,
+): Promise<RawAnswer> {
+  if (backend === undefined) return errorAnswer(503, 'the agent is starting; ask again in a moment')
+  try {
+    const node = request.query.get('node') || backend.node
+    if (node !== backend.node) return await passOn(route, request, node, backend)
+    return { status: 200, body: await handle(route, request, backend) }
+  } catch (error) {
+    const status = statusOf(error)
+    if (status === undefined)
+      log.error({ path: request.path, error: messageOf(error) }, 'a request to the API failed')
+    return errorAnswer(status ?? 500, messageOf(error))
+  }
+}
+
+export function errorAnswer(status: number, error: string): RawAnswer {
+  return { status, body: { error } }
+}
+
+async function handle(route: Route, request: Received, backend: ApiBackend): Promise<unknown> {
+  const { method, path, query, ip } = request
+  const handlers = handlersOf(backend) as Readonly<Record<string, Handler | undefined>>
+  const handler = handlers[`${method} ${path}`]
+  if (handler === undefined)
+    throw new NotFoundError(
+      route.isForBalancers
+        ? `${backend.node} is not a balancer; ask a balancer`
+        : `${backend.node} does not run the part that answers ${path}`,
+    )
+  // `get` takes the first of several values, as the audit does.
+  const given = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
+  const params = route.query && parse(route.query, given, [])
+  const body = route.body && { body: parse(route.body, await request.readBody(), ['body']) }
+  return await handler({ ...params, ...body }, { ip })
+}
+
+/** The other agent checks the parameters and the body. */
+async function passOn(route: Route, request: Received, node: string, backend: ApiBackend) {
+  const { method, path } = request
+  if (!route.rights.includes('ring'))
+    throw new ApiResponseError(400, `node: ${path} works only on this node`)
+  const query = new URLSearchParams(request.query)
+  query.delete('node')
+  const body = route.body && (await request.readBody())
+  return await backend.askNode(node, { method, path: `${path}?${query.toString()}`, body })
+}
+
+/** @throws ApiResponseError, whose message names the first invalid parameter or field */
+function parse<T>(schema: z.ZodType<T>, given: unknown, place: readonly string[]): T {
+  const result = schema.safeParse(given)
+  if (result.success) return result.data
+  const [{ path, message }] = result.error.issues as [z.core.$ZodIssue]
+  const name = [...place, ...path.filter(key => typeof key === 'string')].join('.')
+  throw new ApiResponseError(400, `${name}: ${message}`)
+}
+
+/** Returns undefined for an error that nobody has expected. */
+function statusOf(error: unknown): number | undefined {
+  if (error instanceof ApiResponseError) return error.status
+  if (error instanceof RefusedError) return 409
+  if (error instanceof NotFoundError) return 404
+  if (hasCode(error, 'API_PEER_UNREACHABLE')) return 502
+  return error instanceof MusterError ? USER_ERRORS[error.code] : undefined
+}

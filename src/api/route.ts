@@ -1,0 +1,41 @@
+import type * as z from 'zod'
+import type * as answers from './answers/index.ts'
+
+/**
+ * Who sends a request. `socket`: a local user who can open the agent's unix socket. A role: the holder
+ * of such a key from `muster dashboard`. `link`: the holder of a link's code. `ring`: another agent,
+ * with the ring key or the balancer key. `balancer`: another agent, with the balancer key.
+ */
+export type Caller = 'socket' | answers.Role | 'link' | 'ring' | 'balancer'
+
+/** A row of the table in `routes.ts`. */
+export interface Route {
+  /** One or two sentences for docs/api.md. */
+  readonly summary: string
+  /** All other callers are refused. With `ring`, the parameter `node` passes the request on to another agent. */
+  readonly rights: readonly Caller[]
+  /** The parameters in the URL, made of the schemas in `params.ts`. Other parameters are ignored. */
+  readonly query?: z.ZodObject
+  /** The JSON body of the request. Without this schema, no body is read. */
+  readonly body?: z.ZodType
+  /**
+   * The name of a schema in `answers/`. Only types, documents and tests need those schemas. So the table
+   * does not import them, which saves each agent 3 MiB.
+   */
+  readonly answer: keyof typeof answers
+  /** Default: JSON. `metrics`: Prometheus's text. `events`: server-sent events, each of which is an `answer`. */
+  readonly format?: 'metrics' | 'events'
+  /** Other nodes have no handler for the route, and say that they are not a balancer. */
+  readonly isForBalancers?: true
+  /** No secrets are hidden in the answer: others have written its texts, or need its keys. */
+  readonly showsSecrets?: true
+  /** How the journal gets the request if it comes with a key. Each change that a key allows needs this. */
+  readonly audit?: Audit
+}
+
+export interface Audit {
+  /** The same request on the command line: the words before and after the name of the server or service. */
+  readonly command: readonly [before: string, after?: string]
+  /** What the handler writes to the journal itself: only what it has `begun`, or all that it has `tried`. */
+  readonly handlerRecords: 'begun' | 'tried'
+}

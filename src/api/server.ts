@@ -1,0 +1,8 @@
+/**
+ * The servers of the HTTP API: on the unix socket, for the holders of keys, and for other agents. They check
+ * rights and requests by the table in `routes.ts`, and call the agent's handlers. This file loads zod.
+ */
+export { KeyedApi } from './drivers/keyed-api.ts'
+export { Keys } from './drivers/keys.ts'
+export { askPeer, type RingKeys, startPeerApi } from './drivers/peers.ts'
+export { startApi } from './drivers/server.ts'
