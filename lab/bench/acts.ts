@@ -3,10 +3,10 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Bench } from './bench.ts'
 import { Chain, ended, type Make } from './chain.ts'
-import { onLoopback } from './place.ts'
 import { Relay } from './relay.ts'
 import { head, row } from './table.ts'
 import { crashAll, untilIn, untilOut, untilServing } from './traffic.ts'
+import { bareLoopback } from '../harness/namespaces.ts'
 
 const NET = '127.0.61'
 /** Where a joining agent believes the balancer to be. */
@@ -48,7 +48,7 @@ export async function actsTable(bench: Bench): Promise<void> {
 
 async function timesOf(make: Make, before: number, bench: Bench): Promise<Times> {
   const times: Times = { join: [], joinFromPushPull: [], leave: [], leaveSupervised: [], crash: [] }
-  await using chain = new Chain(make, onLoopback(NET, before), join(bench.directory, make))
+  await using chain = new Chain(make, bareLoopback(NET, before), join(bench.directory, make))
   chain.startBalancer()
   await chain.web(STEADY)
   await chain.untilBalancing() // by hand, who joins before has joined nobody

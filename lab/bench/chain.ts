@@ -4,12 +4,13 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { apiRequest, type AgentStatus } from '../../src/api/index.ts'
+import type { TierHosts } from '../harness/namespaces.ts'
 import { MUSTER, programPath } from '../harness/programs.ts'
 import { TestProcess } from '../harness/test-process.ts'
+import { type MusterConfig, PORTS, Tier, type TierAgent } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import { command, serving } from './haproxy.ts'
 import { type MembersPlan, membersCommand } from './members-plan.ts'
-import type { Place } from './place.ts'
 import { killAll } from './processes.ts'
 
 const HANDLERS = resolve(import.meta.dirname, 'hand-made')
@@ -40,20 +41,17 @@ export interface BalancerOptions {
   readonly hasStatsPage?: boolean
 }
 
-/** One chain. Its processes die with the benchmark. */
+/** The steps of a benchmark on a tier, for either make. */
 export class Chain implements AsyncDisposable {
   readonly make: Make
-  readonly #place: Place
-  readonly #directory: string
-  readonly #parts: TestProcess[] = []
+  readonly #tier: Tier
   readonly #supervising: TestProcess[] = []
   #balancer: TestProcess | undefined
 
-  /** @param place its hosts, from 1: what a killed agent of another chain leaves running still has its addresses */
-  constructor(make: Make, place: Place, directory: string) {
+  /** @param hosts its own. What a killed agent of another chain leaves running still has its addresses */
+  constructor(make: Make, hosts: TierHosts, directory: string) {
     this.make = make
-    this.#place = place
-    this.#directory = directory
+    this.#tier = new Tier(hosts, PORTS, directory)
     mkdirSync(directory, { recursive: true })
   }
 
@@ -63,12 +61,12 @@ export class Chain implements AsyncDisposable {
 
   /** HAProxy's socket for commands. */
   get adminSocket(): string {
-    return join(this.#directory, this.make === 'muster' ? 'lb/r/haproxy.sock' : 'haproxy.sock')
+    return join(this.#tier.directory, this.make === 'muster' ? 'lb/r/haproxy.sock' : 'haproxy.sock')
   }
 
   /** HAProxy's configuration. */
   get haproxyConfig(): string {
-    return join(this.#directory, this.make === 'muster' ? 'lb/s/haproxy.cfg' : 'haproxy.cfg')
+    return join(this.#tier.directory, this.make === 'muster' ? 'lb/s/haproxy.cfg' : 'haproxy.cfg')
   }
 
   /** The balancer's agent. */
@@ -78,7 +76,7 @@ export class Chain implements AsyncDisposable {
   }
 
   ip(host: number): string {
-    return this.#place.ip(host)
+    return this.#tier.ip(host)
   }
 
   startBalancer(options: BalancerOptions = {}): void {
@@ -99,22 +97,26 @@ export class Chain implements AsyncDisposable {
   /** Kills the balancer's agent and HAProxy, and removes all that they have written. */
   async loseBalancer(): Promise<void> {
     await this.balancer.end('SIGKILL')
-    await killAll(`${this.#directory}/`, 'haproxy.cfg')
+    await killAll(`${this.#tier.directory}/`, 'haproxy.cfg')
     for (const name of ['lb', 'haproxy.cfg', 'haproxy.pid', 'haproxy.sock', 'members'])
-      rmSync(join(this.#directory, name), { recursive: true, force: true })
+      rmSync(join(this.#tier.directory, name), { recursive: true, force: true })
   }
 
   /** Counts the failed members that the balancer's agent knows; by hand, failures since its start. */
   async failed(): Promise<number> {
     if (this.make === 'hand-made') return this.balancer.output.split('EventMemberFailed').length - 1
-    const status: AgentStatus = await apiRequest(join(this.#directory, 'lb/a.sock'), 'GET /v1/status')
+    const status: AgentStatus = await apiRequest(
+      join(this.#tier.directory, 'lb/a.sock'),
+      'GET /v1/status',
+    )
     return status.members.failed
   }
 
   /** How often HAProxy was told to read its configuration again: its master counts, by hand the handlers do. */
   async reloads(): Promise<number> {
-    if (this.make === 'hand-made') return readFileSync(join(this.#directory, 'reloads'), 'utf8').length
-    const processes = await command(join(this.#directory, 'lb/r/haproxy-master.sock'), 'show proc')
+    if (this.make === 'hand-made')
+      return readFileSync(join(this.#tier.directory, 'reloads'), 'utf8').length
+    const processes = await command(join(this.#tier.directory, 'lb/r/haproxy-master.sock'), 'show proc')
     return Number(/^\d+\s+master\s+(\d+)/m.exec(processes)?.[1])
   }
 
@@ -130,7 +132,7 @@ export class Chain implements AsyncDisposable {
 
   /** One web server on all of these hosts, which have to be one; it may not listen yet. */
   webStarting(hosts: readonly number[]): TestProcess {
-    return this.#part(
+    return this.#tier.spawn(
       [process.execPath, WEB],
       { HOST: hosts.map(host => this.ip(host)).join() },
       hosts[0],
@@ -139,7 +141,7 @@ export class Chain implements AsyncDisposable {
 
   /** Serf's members in one process, none of them with a program of its own; see `members.ts`. */
   members(plan: MembersPlan): TestProcess {
-    return this.#part(membersCommand(plan))
+    return this.#tier.spawn(membersCommand(plan))
   }
 
   /**
@@ -148,7 +150,7 @@ export class Chain implements AsyncDisposable {
    * @param joins address and port to join instead
    */
   agent(host: number, joins = `${this.ip(BALANCER_HOST)}:7946`): TestProcess {
-    const own = join(this.#directory, `n${host}`)
+    const own = join(this.#tier.directory, `n${host}`)
     const ip = this.ip(host)
     const program = this.make === 'muster' ? [process.execPath, MUSTER] : [programPath('serf')]
     const flags = [
@@ -161,7 +163,7 @@ export class Chain implements AsyncDisposable {
     ]
     const joined = host === BALANCER_HOST ? [] : [`-join=${joins}`]
     const env = { MUSTER_STATE_DIR: `${own}/s`, MUSTER_RUN_DIR: `${own}/r` }
-    return this.#part([...program, ...flags, ...joined], env, host)
+    return this.#tier.spawn([...program, ...flags, ...joined], env, host)
   }
 
   /** A server with an agent, whose web process is there to be killed; Muster supervises it, by hand nobody does. */
@@ -180,8 +182,8 @@ export class Chain implements AsyncDisposable {
     for (const one of this.#supervising) one.child.kill('SIGTERM') // killed, it would leave its services running
     const stopped = Promise.all(this.#supervising.map(one => one.exited))
     await Promise.race([stopped, pause(STOP_MS, undefined, { ref: false })])
-    await Promise.all(this.#parts.map(one => one.end('SIGKILL')))
-    await killAll(`${this.#directory}/`, 'haproxy.cfg')
+    await this.#tier[Symbol.asyncDispose]()
+    await killAll(`${this.#tier.directory}/`, 'haproxy.cfg')
   }
 
   #musterBalancer({ slots, joins, hasStatsPage = false }: BalancerOptions): TestProcess {
@@ -192,11 +194,11 @@ export class Chain implements AsyncDisposable {
       node: { name: 'lb', tags: { role: 'balancer' } },
       balancer: { stats, frontends: { http: { bind: site, pool: 'web' } }, pools: { web } },
     }
-    return this.#configured('lb', BALANCER_HOST, config, joins).agent
+    return this.#configured('lb', BALANCER_HOST, config, joins).process
   }
 
   #handMadeBalancer({ joins, updates = false }: BalancerOptions): TestProcess {
-    writeFileSync(join(this.#directory, 'members'), '')
+    writeFileSync(join(this.#tier.directory, 'members'), '')
     const ip = this.ip(BALANCER_HOST)
     const handlers = [
       `-event-handler=member-join=bash ${HANDLERS}/member-join.sh`,
@@ -212,8 +214,8 @@ export class Chain implements AsyncDisposable {
       'role=balancer',
     ]
     const joined = joins === undefined ? [] : [`-join=${this.ip(joins)}:7946`]
-    const env = { CHAIN_DIR: this.#directory, CHAIN_SITE: `${ip}:8080` }
-    return this.#part([programPath('serf'), ...flags, ...joined, ...handlers], env, BALANCER_HOST)
+    const env = { CHAIN_DIR: this.#tier.directory, CHAIN_SITE: `${ip}:8080` }
+    return this.#tier.spawn([programPath('serf'), ...flags, ...joined, ...handlers], env, BALANCER_HOST)
   }
 
   #supervised(host: number): Crashable {
@@ -221,7 +223,7 @@ export class Chain implements AsyncDisposable {
     const command = [process.execPath, WEB]
     const service = { command, env: { HOST: ip }, pool: 'web', port: 3000, ip, ready: { tcp: true } }
     const config = { node: { name: `n${host}` }, services: { web: service } }
-    const { agent, socket } = this.#configured(`n${host}`, host, config, BALANCER_HOST)
+    const { process: agent, socket } = this.#configured(`n${host}`, host, config, BALANCER_HOST)
     this.#supervising.push(agent)
     const webPid = async (): Promise<number> => {
       const status: AgentStatus = await apiRequest(socket, 'GET /v1/status')
@@ -232,29 +234,9 @@ export class Chain implements AsyncDisposable {
     return { ip, agent, webPid, revive: () => undefined }
   }
 
-  #configured(
-    name: string,
-    host: number,
-    config: object,
-    joins?: number,
-  ): { agent: TestProcess; socket: string } {
-    const own = join(this.#directory, name)
-    mkdirSync(own, { recursive: true })
-    const [file, socket] = [join(own, 'muster.yaml'), join(own, 'a.sock')]
-    const peers = joins === undefined ? [] : [`${this.ip(joins)}:7946`]
-    const cluster = { bind: `${this.ip(host)}:7946`, rpc: false, join: peers }
-    const places = { state_dir: join(own, 's'), run_dir: join(own, 'r'), api: { socket } }
-    writeFileSync(file, JSON.stringify({ ...config, cluster, ...places }, undefined, 2)) // JSON is YAML
-    return {
-      socket,
-      agent: this.#part([process.execPath, MUSTER, 'agent', '--config-file', file], {}, host),
-    }
-  }
-
-  #part(argv: readonly string[], env: Record<string, string> = {}, host = BALANCER_HOST): TestProcess {
-    const started = new TestProcess([...this.#place.enter(host), ...argv], env)
-    this.#parts.push(started)
-    return started
+  #configured(name: string, host: number, config: MusterConfig, joins?: number): TierAgent {
+    const cluster = { rpc: false, join: joins === undefined ? [] : [this.#tier.gossip(joins)] }
+    return this.#tier.muster(name, host, { ...config, cluster })
   }
 }
 

@@ -3,7 +3,8 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { Bench } from './bench.ts'
 import { membersCommand } from './members-plan.ts'
 import { eventSpreadMs, queryTimes } from './news.ts'
-import { type Counts, Ring, type AgentKind } from '../harness/members.ts'
+import type { AgentKind } from '../harness/members.ts'
+import { type Counts, MeasuredRing } from './ring.ts'
 import { head, row } from './table.ts'
 
 /** Members that stay in the cluster all the time; the one that comes and goes makes it 100. */
@@ -56,7 +57,7 @@ export async function convergenceTable(bench: Bench): Promise<void> {
 
 async function timesOf(mix: Mix, bench: Bench): Promise<Times> {
   bench.note(`${mix}: a cluster of ${STEADY + 1}`)
-  await using ring = new Ring()
+  await using ring = new MeasuredRing()
   const steady = await startSteady(ring, mix)
   const times: Times = { join: [], leave: [], kill: [], event: [], first: [], last: [], acks: [] }
   for (let i = 0; i < JOINS + KILLS; i++) {
@@ -86,7 +87,12 @@ async function timesOf(mix: Mix, bench: Bench): Promise<Times> {
 }
 
 /** An event and a query from the last of `hosts`, the agent. */
-async function news(ring: Ring, hosts: readonly number[], times: Times, bench: Bench): Promise<void> {
+async function news(
+  ring: MeasuredRing,
+  hosts: readonly number[],
+  times: Times,
+  bench: Bench,
+): Promise<void> {
   const host = hosts.at(-1) ?? FIRST_ACTOR
   bench.note(`n${host} sends an event and a query`)
   times.event.push(await eventSpreadMs(ring, hosts, host, `event-${host}`))
@@ -97,7 +103,7 @@ async function news(ring: Ring, hosts: readonly number[], times: Times, bench: B
 }
 
 /** @returns the hosts of 99 members that all know each other */
-async function startSteady(ring: Ring, mix: Mix): Promise<number[]> {
+async function startSteady(ring: MeasuredRing, mix: Mix): Promise<number[]> {
   const hosts = Array.from({ length: STEADY }, (_, index) => index + 1)
   const [theirs, ours] = [
     hosts.filter(host => isSerfs(mix, host)),
@@ -124,7 +130,7 @@ function isSerfs(mix: Mix, host: number): boolean {
 
 /** Milliseconds from the start of `act` until all hosts hold these counts, asked round after round. */
 async function agreed(
-  ring: Ring,
+  ring: MeasuredRing,
   hosts: readonly number[],
   wanted: Partial<Counts>,
   pollMs: number,
@@ -152,8 +158,8 @@ function holds(counts: Counts | undefined, wanted: Partial<Counts>): boolean {
 }
 
 /** Starts members of Muster's make in one process (`members.ts`), and does not wait. */
-function startMembers(ring: Ring, hosts: readonly number[]): void {
+function startMembers(ring: MeasuredRing, hosts: readonly number[]): void {
   const ips = Object.fromEntries(hosts.map(host => [host, ring.ip(host)]))
   const tags = { role: 'backend' }
-  ring.run(membersCommand({ ips, join: ring.addressOf(1), tags, everyMs: EVERY_MS, rpc: true }))
+  ring.spawn(membersCommand({ ips, join: ring.gossip(1), tags, everyMs: EVERY_MS, rpc: true }))
 }

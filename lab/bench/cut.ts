@@ -3,10 +3,10 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Scope } from '../../src/base/index.ts'
 import { Hosts } from '../harness/hosts.ts'
+import type { TierHosts } from '../harness/namespaces.ts'
 import type { Bench } from './bench.ts'
 import { Chain } from './chain.ts'
 import { serving } from './haproxy.ts'
-import { onHosts } from './place.ts'
 import { head, row } from './table.ts'
 import { untilServing } from './traffic.ts'
 
@@ -60,9 +60,9 @@ interface Rig {
 /** Both chains on one pair of bridges, each with a cluster of its own. */
 async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
   const hosts = scope.use(await Hosts.open(Array.from({ length: 2 * HOSTS }, (_, index) => index + 1)))
-  const muster = scope.use(new Chain('muster', onHosts(hosts), join(bench.directory, `m${n}`)))
+  const muster = scope.use(new Chain('muster', shareOf(hosts, 0), join(bench.directory, `m${n}`)))
   const handMade = scope.use(
-    new Chain('hand-made', onHosts(hosts, HOSTS), join(bench.directory, `h${n}`)),
+    new Chain('hand-made', shareOf(hosts, HOSTS), join(bench.directory, `h${n}`)),
   )
   const servers = Array.from({ length: HOSTS - 1 }, (_, index) => index + 2)
   for (const chain of [muster, handMade]) {
@@ -99,4 +99,14 @@ async function cut(hosts: Hosts, chain: Chain, host: number): Promise<Outcome> {
     await pause(POLL_MS)
   }
   return times
+}
+
+/** Some of the hosts, for one chain. They stay when it ends. @param before the number of hosts to skip */
+function shareOf(hosts: Hosts, before: number): TierHosts {
+  return {
+    ip: host => hosts.ip(before + host),
+    siteIp: hosts.siteIp,
+    enter: host => hosts.enter(before + host),
+    [Symbol.asyncDispose]: () => Promise.resolve(),
+  }
 }

@@ -2,10 +2,10 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connectRpc } from '../../src/serf/index.ts'
+import { bareLoopback } from '../harness/namespaces.ts'
 import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { Chain, type Make } from './chain.ts'
-import { onLoopback } from './place.ts'
 import { head, row } from './table.ts'
 import { untilServing } from './traffic.ts'
 
@@ -61,7 +61,7 @@ async function untilWhole(
   before: number,
   bench: Bench,
 ): Promise<number> {
-  await using chain = new Chain(make, onLoopback(NET, before), join(bench.directory, `e${before}`))
+  await using chain = new Chain(make, bareLoopback(NET, before), join(bench.directory, `e${before}`))
   chain.startBalancer()
   chain.webStarting(SERVERS)
   await chain.untilBalancing() // by hand, who joins before has joined nobody

@@ -2,12 +2,12 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import { bareLoopback } from '../harness/namespaces.ts'
 import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { type BalancerOptions, Chain, type Make } from './chain.ts'
 import { serving } from './haproxy.ts'
 import { joinedAt } from './members-plan.ts'
-import { onLoopback } from './place.ts'
 import { processorWithChildrenMs } from './processor.ts'
 import { head, row } from './table.ts'
 import { ask } from './traffic.ts'
@@ -63,7 +63,7 @@ async function joinedBy(
   options: BalancerOptions,
 ): Promise<Outcome> {
   bench.note(`${make}: ${SERVERS} servers join`)
-  await using chain = new Chain(make, onLoopback(net), join(bench.directory, net))
+  await using chain = new Chain(make, bareLoopback(net), join(bench.directory, net))
   chain.startBalancer(options)
   await chain.untilBalancing()
   const hosts = Array.from({ length: SERVERS }, (_, index) => FIRST_HOST + index)

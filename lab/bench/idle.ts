@@ -6,7 +6,7 @@ import type { RpcClient } from '../../src/serf/index.ts'
 import type { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { processorMs, statusMib } from './processor.ts'
-import { Ring } from '../harness/members.ts'
+import { MeasuredRing } from './ring.ts'
 import { head, row } from './table.ts'
 
 const SIZES = [3, 50, 200]
@@ -81,7 +81,8 @@ async function costsIn(
   bench: Bench,
   { eventsPerMinute = 0, node }: Conditions = {},
 ): Promise<Costs> {
-  await using ring = new Ring([], node)
+  await using ring = new MeasuredRing()
+  if (node !== undefined) ring.node = node
   const hosts = Array.from({ length: size }, (_, index) => index + 1)
   const serfs = await ring.startAll('serf', hosts.slice(0, -MEASURED))
   const musters = await ring.startAll('muster', hosts.slice(-MEASURED))

@@ -1,5 +1,5 @@
 /** How soon news is everywhere: a user event at all of a cluster, the acks of a query from all of it. */
-import type { Ring } from '../harness/members.ts'
+import type { MeasuredRing } from './ring.ts'
 
 const EVENT_BYTES = 64
 /** Longer than a full exchange takes to bring an event that gossip has missed, or a cluster of 100 gives a query (6.4 s). */
@@ -15,7 +15,7 @@ export interface QueryTimes {
 
 /** Milliseconds from the call at `from` until the streams of all `hosts` have had the event. */
 export async function eventSpreadMs(
-  ring: Ring,
+  ring: MeasuredRing,
   hosts: readonly number[],
   from: number,
   name: string,
@@ -38,7 +38,7 @@ export async function eventSpreadMs(
 
 /** A query of `from` to everybody, with acks, until `size` have acked or its deadline (Serf's default for the cluster's size). */
 export async function queryTimes(
-  ring: Ring,
+  ring: MeasuredRing,
   size: number,
   from: number,
   name: string,

@@ -13,7 +13,8 @@ import {
 } from '../../src/memberlist/index.ts'
 import type { Bench } from './bench.ts'
 import { processorMs } from './processor.ts'
-import { Ring, type AgentKind } from '../harness/members.ts'
+import type { AgentKind } from '../harness/members.ts'
+import { MeasuredRing } from './ring.ts'
 import { head, row } from './table.ts'
 
 const PINGS = 20_000
@@ -40,7 +41,7 @@ const WIRES: readonly Wire[] = [
 export async function packetsTable(bench: Bench): Promise<void> {
   console.log(head('pings answered per s of one processor', 'serf'))
   for (const wire of WIRES) {
-    await using ring = new Ring()
+    await using ring = new MeasuredRing()
     const flags = wire.keyring === undefined ? [] : [`-encrypt=${KEY.toString('base64')}`]
     for (const make of ['muster', 'serf'] as const)
       ring.launch(make, `n${wire.hosts[make]}`, wire.hosts[make], flags)
@@ -60,7 +61,7 @@ export async function packetsTable(bench: Bench): Promise<void> {
 
 /** Pings with the agent's own name, each answered by an ack, per second of its processor's time. */
 async function answeredPerSecond(
-  ring: Ring,
+  ring: MeasuredRing,
   { keyring, hosts }: Wire,
   make: AgentKind,
 ): Promise<number> {

@@ -3,13 +3,13 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { type Browser, startBrowser, WIDE } from '../harness/browser.ts'
+import { bareLoopback } from '../harness/namespaces.ts'
 import { TestProcess } from '../harness/test-process.ts'
 import { eventually } from '../harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 import type { Bench } from './bench.ts'
 import { Chain } from './chain.ts'
 import { serving } from './haproxy.ts'
-import { onLoopback } from './place.ts'
 import { processorMs } from './processor.ts'
 import { head, row } from './table.ts'
 
@@ -22,7 +22,7 @@ const MEASURE_MS = 20_000
 
 export async function pageTable(bench: Bench): Promise<void> {
   const directory = join(bench.directory, 'chain')
-  await using chain = new Chain('muster', onLoopback('127.0.69'), directory)
+  await using chain = new Chain('muster', bareLoopback('127.0.69'), directory)
   chain.startBalancer({ hasStatsPage: true })
   await chain.untilBalancing()
   const hosts = Array.from({ length: SERVERS }, (_, index) => 11 + index)

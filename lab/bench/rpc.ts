@@ -4,7 +4,7 @@ import { connectRpc } from '../../src/serf/index.ts'
 import type { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { processorMs } from './processor.ts'
-import { Ring } from '../harness/members.ts'
+import { MeasuredRing } from './ring.ts'
 import { head, row } from './table.ts'
 
 const HOSTS = { serf: 1, muster: 2 }
@@ -26,7 +26,7 @@ interface Rate {
 }
 
 export async function rpcTable(bench: Bench): Promise<void> {
-  await using ring = new Ring()
+  await using ring = new MeasuredRing()
   const [theirs] = await ring.startAll('serf', [HOSTS.serf])
   const [ours] = await ring.startAll('muster', [HOSTS.muster])
   await ring.untilWhole(2)

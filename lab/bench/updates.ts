@@ -3,11 +3,11 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { type Serf, startSerf } from '../../src/serf/index.ts'
+import { bareLoopback } from '../harness/namespaces.ts'
 import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { Chain, type Make } from './chain.ts'
 import { serving } from './haproxy.ts'
-import { onLoopback } from './place.ts'
 import { processorWithChildrenMs } from './processor.ts'
 import { head, row } from './table.ts'
 
@@ -35,7 +35,7 @@ export async function updatesTable(bench: Bench): Promise<void> {
 
 async function costOf(make: Make, net: string, bench: Bench): Promise<Cost> {
   bench.note(`${make}: ${PER_SECOND} changes a second`)
-  await using chain = new Chain(make, onLoopback(net), join(bench.directory, net))
+  await using chain = new Chain(make, bareLoopback(net), join(bench.directory, net))
   chain.startBalancer({ updates: true })
   await chain.untilBalancing()
   chain.webStarting(HOSTS)

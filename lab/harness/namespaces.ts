@@ -98,7 +98,17 @@ export class Namespace implements AsyncDisposable {
   }
 }
 
-/** Hosts that are loopback addresses. They start quickly, and their network cannot be cut. */
+/**
+ * Hosts that are loopback addresses, without a namespace. So a test can signal a process directly
+ * and read `/proc` for it. But services of a killed agent would stay.
+ * @param before the number of addresses to skip
+ */
+export function bareLoopback(net = freshNet(), before = 0): TierHosts {
+  const ip = (host: number) => `${net}.${before + host}`
+  return { ip, siteIp: ip(1), enter: () => [], [Symbol.asyncDispose]: () => Promise.resolve() }
+}
+
+/** Hosts that are loopback addresses in a process namespace. They start quickly, and their network cannot be cut. */
 export class Loopback implements TierHosts {
   readonly #net: string
   readonly #namespace: Namespace

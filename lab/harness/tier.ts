@@ -1,6 +1,7 @@
 /**
- * A balancer and its servers on one machine: Muster and Serf agents, HAProxy, and web servers.
- * The hosts are loopback addresses, or network namespaces with cables between them (`hosts.ts`).
+ * The test harness: real programs on the hosts of one machine. These are Muster and Serf agents,
+ * HAProxy, and web servers. The hosts are loopback addresses (`namespaces.ts`), or network
+ * namespaces with cables between them (`hosts.ts`).
  */
 import { execFile } from 'node:child_process'
 import {
@@ -19,11 +20,11 @@ import { type AgentStatus, apiRequest, type ServerReport } from '../../src/api/i
 import { systemClock, systemRandom } from '../../src/base/index.ts'
 import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/index.ts'
 import { classicTemplate } from './classic-template.ts'
-import { type TierHosts, Loopback } from './namespaces.ts'
+import { bareLoopback, Loopback, type TierHosts } from './namespaces.ts'
 import { get } from './get.ts'
 import { MUSTER, PLAIN_WEBAPP, programPath, WEBAPP } from './programs.ts'
 import { TestProcess } from './test-process.ts'
-import type { RingAgent } from './members.ts'
+import { type AgentKind, members, type RingAgent } from './members.ts'
 import { eventually } from './wait.ts'
 
 const run = promisify(execFile)
@@ -59,22 +60,25 @@ export interface TierAgent extends RingAgent {
   status(): Promise<AgentStatus>
 }
 
-/** All processes end with the tier, and its directory is removed. */
+/** Owns the processes, hosts and files of a test, demo or benchmark. All of them end with the tier. */
 export class Tier implements AsyncDisposable {
   readonly directory: string
   readonly ports: Ports
+  /** The newest agent of each name that `launch` has started. */
+  readonly agents = new Map<string, RingAgent>()
+  /** Flags that `launch` gives to each agent. */
+  flags: readonly string[] = []
+  /** The Node that runs the next agents. */
+  node = process.execPath
   /** The `bin/muster` that starts the next agents. */
   program = MUSTER
   /** The application of the next servers. */
   webapp = WEBAPP
   readonly #hosts: TierHosts
-  readonly #parts: TestProcess[] = []
+  readonly #processes: TestProcess[] = []
 
-  protected constructor(
-    hosts: TierHosts,
-    ports = PORTS,
-    directory = mkdtempSync(join(tmpdir(), 'tier-')),
-  ) {
+  /** @param hosts end with the tier */
+  constructor(hosts: TierHosts, ports = PORTS, directory = mkdtempSync(join(tmpdir(), 'tier-'))) {
     this.#hosts = hosts
     this.ports = ports
     this.directory = directory
@@ -87,6 +91,16 @@ export class Tier implements AsyncDisposable {
   static async open(hosts?: TierHosts): Promise<Tier> {
     const tier = new Tier(hosts ?? (await Loopback.open()))
     tier.webapp = PLAIN_WEBAPP
+    return tier
+  }
+
+  /**
+   * Opens a tier for agents without services, whose processes the test signals directly.
+   * @param flags for each agent
+   */
+  static ofAgents(...flags: string[]): Tier {
+    const tier = new Tier(bareLoopback())
+    tier.flags = flags
     return tier
   }
 
@@ -103,9 +117,22 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Runs any program on a host. `signal` finds it by its name. @param log a file to append its
-   * output to
+   * Starts any program on a host.
+   * @param log a file to append its output to
    */
+  spawn(
+    command: readonly string[],
+    env: Readonly<Record<string, string>> = {},
+    host = 1,
+    log?: string,
+  ): TestProcess {
+    const entered = [...this.#hosts.enter(host), ...command]
+    const started = new TestProcess(entered, { ...this.#hosts.env, ...env }, log)
+    this.#processes.push(started)
+    return started
+  }
+
+  /** Does what `spawn` does, and gives the process a name by which `signal` finds it. */
   run(
     name: string,
     command: readonly string[],
@@ -114,15 +141,12 @@ export class Tier implements AsyncDisposable {
     log?: string,
   ): TestProcess {
     rmSync(this.#pidFile(name), { force: true })
-    const entered = [...this.#hosts.enter(host), 'sh', '-c', WITH_PID, this.#pidFile(name), ...command]
-    const started = new TestProcess(entered, { ...this.#hosts.env, ...env }, log)
-    this.#parts.push(started)
-    return started
+    return this.spawn(['sh', '-c', WITH_PID, this.#pidFile(name), ...command], env, host, log)
   }
 
   /** Runs a command to its end. @returns its output. @throws when it fails */
   async exec(...command: string[]): Promise<string> {
-    const started = this.run(`command-${this.#parts.length}`, command)
+    const started = this.run(`command-${this.#processes.length}`, command)
     const exitCode = await started.exited
     if (exitCode !== 0)
       throw new Error(`${command.join(' ')}: exit code ${exitCode}\n${started.output}`)
@@ -150,22 +174,57 @@ export class Tier implements AsyncDisposable {
     return this.run(`${name}-web`, [process.execPath, this.webapp], this.webEnv(name, host), host)
   }
 
-  /** Starts a real `serf agent`. */
+  /**
+   * Starts an agent that has only flags and no file, and does not wait for it.
+   * @param given for Serf, `joiningPatiently` replaces `-join=…`
+   */
+  launch(
+    kind: AgentKind,
+    name: string,
+    host: number,
+    given: readonly string[] = [],
+    env: Record<string, string> = {},
+  ): RingAgent {
+    const [address, rpc] = [this.gossip(host), `${this.ip(host)}:${this.ports.rpc}`]
+    const program = kind === 'serf' ? [programPath('serf')] : [this.node, this.program]
+    const own = ['agent', `-node=${name}`, `-bind=${address}`, `-rpc-addr=${rpc}`]
+    const flags = [...this.flags, ...(kind === 'serf' ? joiningPatiently(given) : given)]
+    const files = join(this.directory, `${name}.${host}`)
+    const places = { MUSTER_STATE_DIR: `${files}/s`, MUSTER_RUN_DIR: `${files}/r` }
+    const started = this.run(name, [...program, ...own, ...flags], { ...places, ...env }, host)
+    const agent = { kind, name, rpc, address, process: started }
+    this.agents.set(name, agent)
+    return agent
+  }
+
+  /** Launches an agent on a loopback address, and waits until it answers by RPC. */
+  async start(
+    kind: AgentKind,
+    name: string,
+    host: number,
+    given: readonly string[] = [],
+  ): Promise<RingAgent> {
+    const agent = this.launch(kind, name, host, given)
+    await eventually(
+      () => members(agent),
+      rows => rows.length > 0,
+    )
+    return agent
+  }
+
+  /** Launches a real `serf agent` on any kind of host, and waits until it says that it runs. */
   async serf(
     name: string,
     host: number,
     flags: readonly string[],
     env: Record<string, string> = {},
   ): Promise<RingAgent> {
-    const rpc = `${this.ip(host)}:${this.ports.rpc}`
-    const argv = ['agent', `-node=${name}`, `-bind=${this.gossip(host)}`, `-rpc-addr=${rpc}`, ...flags]
-    const agent = { kind: 'serf' as const, name, rpc, address: this.gossip(host) }
-    const started = this.run(name, [programPath('serf'), ...argv], env, host)
+    const agent = this.launch('serf', name, host, flags, env)
     await eventually(
-      () => started.output,
+      () => agent.process.output,
       output => output.includes('Serf agent running!'),
     )
-    return { ...agent, process: started }
+    return agent
   }
 
   /**
@@ -206,13 +265,7 @@ export class Tier implements AsyncDisposable {
   startAgain(name: string, host: number, env: Record<string, string> = {}): TierAgent {
     const directory = join(this.directory, name)
     const socket = join(directory, 'a.sock')
-    const command = [
-      process.execPath,
-      this.program,
-      'agent',
-      '--config-file',
-      join(directory, 'muster.yaml'),
-    ]
+    const command = [this.node, this.program, 'agent', '--config-file', join(directory, 'muster.yaml')]
     return {
       ...{
         kind: 'muster',
@@ -273,7 +326,7 @@ export class Tier implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#parts.map(one => one.end('SIGKILL'))) // SIGKILL also ends processes that were stopped
+    await Promise.all(this.#processes.map(started => started.end('SIGKILL'))) // SIGKILL also ends processes that were stopped
     await this.#hosts[Symbol.asyncDispose]()
     rmSync(this.directory, { recursive: true, force: true })
   }
@@ -290,6 +343,17 @@ export class Tier implements AsyncDisposable {
   }
 }
 
+/**
+ * Replaces `-join=…` by `-retry-join=…`. With `-join`, a Serf agent ends if the first answer is
+ * late. In the quick profile the limit is one second, and a busy machine needs longer.
+ */
+function joiningPatiently(flags: readonly string[]): string[] {
+  return flags.flatMap(flag =>
+    flag.startsWith('-join=') ? [flag.replace('-join=', '-retry-join='), '-retry-interval=1s'] : [flag],
+  )
+}
+
+/** The sections of a muster.yaml. */
 export interface MusterConfig {
   readonly node?: object
   readonly cluster?: object

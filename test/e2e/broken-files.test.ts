@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
-import { members, Ring } from '../../lab/harness/members.ts'
+import { members } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
@@ -21,7 +21,7 @@ test.for([
 ] as const)(
   'an agent starts with a snapshot that is %s, and finds whom it names',
   async ([, contentFor, isNamed], { task }) => {
-    await using ring = new Ring(['-profile=local', '-log-level=debug'])
+    await using ring = Tier.ofAgents('-profile=local', '-log-level=debug')
     const peer = await ring.start('muster', 'peer', 1)
     const path = join(ring.directory, 'serf.snapshot')
     const content = contentFor(peer.address)
@@ -48,14 +48,10 @@ test.for([
 ] as const)(
   'a key ring that is %s on the very first start is said and left as it is; without its keys nothing is gossiped',
   async ([, content]) => {
-    await using ring = new Ring()
+    await using ring = Tier.ofAgents()
     const path = join(ring.directory, 'keyring.json')
     writeFileSync(path, content)
-    const flags = [
-      `-bind=${ring.addressOf(3)}`,
-      `-rpc-addr=${ring.ip(3)}:7373`,
-      `-keyring-file=${path}`,
-    ]
+    const flags = [`-bind=${ring.gossip(3)}`, `-rpc-addr=${ring.ip(3)}:7373`, `-keyring-file=${path}`]
     const own = {
       MUSTER_STATE_DIR: join(ring.directory, 's'),
       MUSTER_RUN_DIR: join(ring.directory, 'r'),
@@ -68,7 +64,7 @@ test.for([
 )
 
 test('an agent sets a damaged keyring file aside and uses the last good one', async () => {
-  await using ring = new Ring()
+  await using ring = Tier.ofAgents()
   const path = join(ring.directory, 'keyring.json')
   const key = Buffer.alloc(16, 9).toString('base64')
   writeFileSync(path, JSON.stringify([key]))

@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
 import {
   ask,
   loadOn,
@@ -17,7 +17,7 @@ const tagsOf = async (agent: RingAgent) =>
   (await members(agent)).find(row => row.name === agent.name)?.tags ?? {}
 
 test('SIGHUP applies the tags of the files and keeps the tags that were set at run time, which Serf drops', async () => {
-  await using ring = new Ring()
+  await using ring = Tier.ofAgents()
   const found: Record<string, Readonly<Record<string, string>>> = {}
   for (const [host, kind] of (['serf', 'muster'] as const).entries()) {
     const file = join(ring.directory, `${kind}.json`)

@@ -7,14 +7,14 @@ import { seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
 import { startSerf } from '../../src/serf/index.ts'
 import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
-import { linesOf } from '../../lab/harness/tier.ts'
+import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { linesOf, Tier } from '../../lab/harness/tier.ts'
 import { BROKEN_MS, eventually } from '../../lab/harness/wait.ts'
 
 const deps = { clock: systemClock, random: seededRandom(5), log: silentLog }
 
 /** A handler that notes each event of a member. */
-function noting(ring: Ring): string {
+function noting(ring: Tier): string {
   const path = join(ring.directory, 'note.sh')
   const text = `#!/bin/bash\nwhile read -a values; do echo "$SERF_EVENT \${values[0]}" >> "$0.$SERF_SELF_NAME"; done\n`
   writeFileSync(path, text)
@@ -27,7 +27,7 @@ const FLAPS_MAX = 15
 
 // This test takes the longest, so it begins first.
 test.concurrent('events of a flapping member are held back, which Serf does not do, and members -detailed counts them (serf#269)', async () => {
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const handler = noting(ring)
   const flags = [`-event-handler=member-join,member-failed=${handler}`]
   const real = await ring.start('serf', 'real', 1, flags)
@@ -73,7 +73,7 @@ test.concurrent('events of a flapping member are held back, which Serf does not 
 })
 
 test.concurrent('an event handler is told of a member that left and came back within a second (serf#393, serf#465)', async () => {
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const handler = noting(ring)
   const flags = [`-event-handler=member-join,member-leave=${handler}`]
   const real = await ring.start('serf', 'real', 1, flags)
@@ -124,7 +124,7 @@ test.concurrent('an event handler is told of a member that left and came back wi
 })
 
 test.concurrent('a slow event handler delays no other handler, as it does in Serf', async () => {
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const released = join(ring.directory, 'released')
   const note = (word: string) => `echo ${word} >> ${ring.directory}/$SERF_SELF_NAME`
   const waits = `i=0; while [ ! -e ${released} ] && [ $i -lt 300 ]; do sleep 0.1; i=$((i+1)); done` // 30 s, were it forgotten
@@ -164,18 +164,18 @@ test.concurrent('a slow event handler delays no other handler, as it does in Ser
 })
 
 test.concurrent('a single newcomer with the same name does not shut down the older node', async () => {
-  await using theirs = new Ring() // in the quick profile, `-join` waits only a second
+  await using theirs = Tier.ofAgents() // in the quick profile, `-join` waits only a second
   const older = await theirs.start('serf', 'twin', 1)
   const newcomer = theirs.launch('serf', 'twin', 2, ['-join', older.address]) // as it stands: this one shall end
   expect(await Promise.all([older.process.exited, newcomer.process.exited])).toEqual([0, 0]) // Serf: both are gone
 
-  await using ours = new Ring()
+  await using ours = Tier.ofAgents()
   const first = await ours.start('muster', 'twin', 1)
   const second = new TestProcess([
     programPath('serf'),
     'agent',
     '-node=twin',
-    `-bind=${ours.addressOf(2)}`,
+    `-bind=${ours.gossip(2)}`,
     `-rpc-addr=${ours.ip(2)}:7373`,
     `-join=${first.address}`,
   ])
@@ -191,7 +191,7 @@ test.concurrent('a single newcomer with the same name does not shut down the old
 })
 
 test.concurrent('a container that returns with its old name and a new address is accepted at once, and a node that takes the name of a living one is not', async () => {
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const real = await ring.start('serf', 'real', 1)
   const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
   await ring.start('muster', 'also', 3, [`-join=${real.address}`])
@@ -224,7 +224,7 @@ test.concurrent('a container that returns with its old name and a new address is
 
 test.concurrent('a cluster without its seed forms again after all members were off, whichever starts first (serf#333)', async () => {
   for (const kind of ['serf', 'muster'] as const) {
-    await using ring = new Ring(['-profile=local'])
+    await using ring = Tier.ofAgents('-profile=local')
     const seed = await ring.start(kind, 'seed', 1)
     const flags = (name: string) => [`-snapshot=${join(ring.directory, name)}`]
     for (const [name, host] of [
@@ -269,7 +269,7 @@ test.concurrent('a cluster without its seed forms again after all members were o
 })
 
 test.concurrent('a monitor that was disconnected continues after the last index it printed, where a Serf monitor has a gap', async () => {
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const ours = await ring.start('muster', 'ours', 1)
   const socket = join(ring.directory, 'ours.1/r/agent.sock')
   const follow = (since: string) =>
@@ -326,7 +326,7 @@ test.concurrent('a monitor that was disconnected continues after the last index 
 test.concurrent('a node that was down during a key change is named in one line by its own log, by the cluster and by doctor (serf#579)', async () => {
   const key = () => randomBytes(16).toString('base64')
   const [old, fresh] = [key(), key()]
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const flags = (name: string) => {
     const path = join(ring.directory, `${name}.keyring`)
     if (!existsSync(path)) writeFileSync(path, JSON.stringify([old]))

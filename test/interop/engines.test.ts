@@ -2,7 +2,8 @@ import { describe, test } from 'vitest'
 import { Scope, seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
 import { startRemoteSerf, startSerf } from '../../src/serf/index.ts'
 import { type EnginePair, engineConformance } from '../support/index.ts'
-import { members, Ring } from '../../lab/harness/members.ts'
+import { members } from '../../lab/harness/members.ts'
+import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const deps = { clock: systemClock, random: seededRandom(3), log: silentLog }
@@ -19,7 +20,7 @@ async function embedded(scope: Scope): Promise<EnginePair> {
 }
 
 async function remote(scope: Scope): Promise<EnginePair> {
-  const ring = scope.use(new Ring(['-profile=local']))
+  const ring = scope.use(Tier.ofAgents('-profile=local'))
   const first = await ring.start('serf', 'one', 1)
   const second = await ring.start('serf', 'other', 2, [`-join=${first.address}`])
   for (const agent of [first, second])

@@ -3,14 +3,15 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const newKey = () => randomBytes(16).toString('base64')
 
 /** A cluster with keys in files, one for each name. */
 function keyed(old: string) {
-  const ring = new Ring(['-profile=local'])
+  const ring = Tier.ofAgents('-profile=local')
   const fileOf = (name: string) => join(ring.directory, `${name}.keyring`)
   const flags = (name: string, ...more: string[]) => {
     if (!existsSync(fileOf(name))) writeFileSync(fileOf(name), JSON.stringify([old]))
@@ -95,7 +96,7 @@ test.concurrent('the grace time survives a restart, and a member with the old ke
   const again = await startSeed('10m')
   const late = (name: string, host: number, to: string) =>
     ring.start('muster', name, host, flags(name, `-join=${to}`, '-retry-interval=1s'))
-  const outside = await late('outside', 3, ring.addressOf(2)) // the strict one
+  const outside = await late('outside', 3, ring.gossip(2)) // the strict one
   await late('early', 4, again.address)
   await until(again, 'early', 'alive')
   await eventually(

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { type MemberRow, members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { type MemberRow, members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const KEY = 'AAECAwQFBgcICQoLDA0ODw=='
@@ -34,7 +35,7 @@ const HOSTS: Readonly<Record<string, number>> = { s1: 1, s2: 2, m1: 3, m2: 4 }
 
 /** `serf members` asks each living agent, and `muster members` asks the first. All answers must be equal and good. */
 async function allAgree(
-  ring: Ring,
+  ring: Tier,
   living: readonly string[],
   isGood: (rows: MemberRow[]) => boolean,
 ): Promise<void> {
@@ -57,8 +58,8 @@ const statusOf = (rows: readonly MemberRow[], name: string) =>
 const ALL = ['s1', 's2', 'm1', 'm2']
 
 /** One of each make starts again and joins this one; then all four are alive. */
-async function comeBack(ring: Ring, joined: string): Promise<void> {
-  const flags = ['-tag=role=web', `-join=${ring.addressOf(HOSTS[joined] as number)}`]
+async function comeBack(ring: Tier, joined: string): Promise<void> {
+  const flags = ['-tag=role=web', `-join=${ring.gossip(HOSTS[joined] as number)}`]
   await ring.start('serf', 's2', HOSTS['s2'] as number, flags)
   await ring.start('muster', 'm2', HOSTS['m2'] as number, flags)
   await allAgree(ring, ALL, rows => rows.length === 4 && rows.every(row => row.status === 'alive'))
@@ -76,7 +77,7 @@ for (const { order, isEncrypted, tags } of rings) {
   test.concurrent(`Serf and Muster agents agree in one cluster, started ${title}${isEncrypted ? ', encrypted' : ''}`, {
     tags,
   }, async () => {
-    await using ring = new Ring(isEncrypted ? [`-encrypt=${KEY}`] : [])
+    await using ring = Tier.ofAgents(...(isEncrypted ? [`-encrypt=${KEY}`] : []))
     let first: RingAgent | undefined
     for (const [kind, name] of order) {
       const join = first === undefined ? [] : [`-join=${first.address}`]

@@ -6,7 +6,8 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { programPath } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const OLD = 'AAECAwQFBgcICQoLDA0ODw=='
@@ -51,7 +52,7 @@ async function keysAt(agent: RingAgent): Promise<string[]> {
 }
 
 test.concurrent('serf keys rotates the keys at a Serf or a Muster agent, and all agents keep them in their files', async () => {
-  await using ring = new Ring()
+  await using ring = Tier.ofAgents()
   const fileOf = (name: string) => join(ring.directory, `${name}.json`)
   for (const name of ['real', 'ours']) writeFileSync(fileOf(name), JSON.stringify([OLD]))
   const flags = (name: string) => [`-keyring-file=${fileOf(name)}`, '-profile=local']
@@ -82,7 +83,7 @@ test.concurrent('serf keys rotates the keys at a Serf or a Muster agent, and all
 })
 
 test.concurrent('serf keys prints the same errors at a Muster agent as at a Serf agent, without encryption and with an invalid key', async () => {
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const real = await ring.start('serf', 'real', 1)
   const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
   await agreed([real, ours])
@@ -102,7 +103,7 @@ test.concurrent('serf keys prints the same errors at a Muster agent as at a Serf
 })
 
 test.concurrent('serf rtt, reachability, info and monitor work at a Muster agent as at a Serf agent', async () => {
-  await using ring = new Ring(['-profile=local'])
+  await using ring = Tier.ofAgents('-profile=local')
   const real = await ring.start('serf', 'real', 1)
   const ours = await ring.start('muster', 'ours', 2, [`-join=${real.address}`])
   await agreed([real, ours])

@@ -2,7 +2,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 type Kind = 'serf' | 'muster'
@@ -27,7 +28,7 @@ async function alive(agent: RingAgent, names: readonly string[]): Promise<void> 
 
 for (const first of ['serf', 'muster'] as const) {
   test.concurrent(`a ${other(first)} agent that starts on the snapshot of a killed ${first} agent finds its peer, keeps the clocks and gets no event twice`, async () => {
-    await using ring = new Ring(['-profile=local'])
+    await using ring = Tier.ofAgents('-profile=local')
     const path = join(ring.directory, 'serf.snapshot')
     const peer = await ring.start(first, 'peer', 1)
     const before = await ring.start(first, 'keeper', 2, [`-snapshot=${path}`, `-join=${peer.address}`])
@@ -64,7 +65,7 @@ for (const first of ['serf', 'muster'] as const) {
   })
 
   test.concurrent(`a ${other(first)} agent that starts on the snapshot of a ${first} agent that left joins nobody, unless told to rejoin`, async () => {
-    await using ring = new Ring(['-profile=local'])
+    await using ring = Tier.ofAgents('-profile=local')
     const path = join(ring.directory, 'serf.snapshot')
     const peer = await ring.start('serf', 'peer', 1)
     const start = (kind: Kind, ...flags: string[]) =>

@@ -2,12 +2,13 @@
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { members, Ring, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
+import { Tier } from '../../lab/harness/tier.ts'
 
 const MAKES = ['serf', 'muster'] as const
 
 test('tags that were set at run time are there after the next start of a Serf or a Muster agent, in the same bytes', async () => {
-  await using ring = new Ring()
+  await using ring = Tier.ofAgents()
   const written: Record<string, string> = {}
   for (const [host, kind] of MAKES.entries()) {
     const path = join(ring.directory, `${kind}.json`)
@@ -27,7 +28,7 @@ test('tags that were set at run time are there after the next start of a Serf or
 })
 
 test('a cluster of Serf and Muster agents uses the configured protocol version, such as 4', async () => {
-  await using ring = new Ring(['-protocol=4'])
+  await using ring = Tier.ofAgents('-protocol=4')
   for (const [host, kind] of MAKES.entries()) {
     const agent = await ring.start(kind, kind, 1 + host)
     const stdout = await serf(agent, 'members', '-detailed')

@@ -6,7 +6,7 @@ import { balancer } from '../../../src/haproxy/config/schema.ts'
 import { filesOf } from '../../../src/haproxy/index.ts'
 import { importFile, type SourceFile } from '../../../src/import/index.ts'
 import { programPath } from '../../../lab/harness/programs.ts'
-import { CONFIGS, expectationsOf, Site } from './site.ts'
+import { CONFIGS, expectationsOf, openSite, outcomeOf } from './site.ts'
 
 /** Returns the file that HAProxy gets while each pool has one member. */
 async function renderImported(file: SourceFile): Promise<string> {
@@ -21,13 +21,17 @@ async function renderImported(file: SourceFile): Promise<string> {
 const QUICK = 'global\n  httpclient.ssl.verify none\n'
 
 test('HAProxy accepts all imported files, with a member in each pool', async () => {
-  await using site = await Site.open()
+  await using site = await openSite()
   const check = async (file: SourceFile) => {
     const { env, refusal } = expectationsOf(file.text)
     if (refusal !== undefined) return ''
     const path = join(site.directory, basename(file.path))
     writeFileSync(path, `${QUICK}${await renderImported(file)}`)
-    const { status, output } = await site.run([programPath('haproxy'), '-W', '-c', '-f', path], env)
+    const { status, output } = await outcomeOf(
+      site,
+      [programPath('haproxy'), '-W', '-c', '-f', path],
+      env,
+    )
     return status === 0 ? '' : `${path}: ${output}`
   }
   expect((await Promise.all(CONFIGS.map(check))).filter(Boolean)).toEqual([])

@@ -1,10 +1,9 @@
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { Namespace } from '../../../lab/harness/namespaces.ts'
-import { TestProcess } from '../../../lab/harness/test-process.ts'
+import { Tier } from '../../../lab/harness/tier.ts'
 
-/** The haproxy.cfg files in this directory. On a `Site`, they are in `/etc/haproxy`. */
+/** The haproxy.cfg files in this directory. On the tier of `openSite`, they are in `/etc/haproxy`. */
 export const CONFIGS = readdirSync(import.meta.dirname)
   .filter(name => name.endsWith('.cfg'))
   .map(name => ({
@@ -51,45 +50,33 @@ mkdir "$0/certs" && cat "$0/key" "$0/crt" >"$0/certs/site.pem"
 mount -t tmpfs tmpfs /run && mkdir -m 777 /run/haproxy
 mkdir -p /etc/haproxy && mount --bind "$0" /etc/haproxy && mount --bind "$0/hosts" /etc/hosts`
 
-/** A balancer, and a host with web servers. Needs root, or to be run by `npm test`. */
-export class Site implements AsyncDisposable {
-  readonly directory = mkdtempSync(join(tmpdir(), 'import-'))
-  readonly #namespace: Namespace
-  readonly #parts: TestProcess[] = []
+/** The host with the web servers. The balancer is host 1. */
+export const SERVERS_HOST = 2
 
-  private constructor(namespace: Namespace) {
-    this.#namespace = namespace
-  }
+/** Opens a tier with the network and the files that the configurations expect. Needs root, or `npm test`. */
+export async function openSite(): Promise<Tier> {
+  const namespace = await Namespace.open({ ownNetwork: true })
+  const tier: Tier = new Tier({
+    ip: host => (host === SERVERS_HOST ? '10.0.1.1' : '10.0.0.1'),
+    siteIp: '10.0.0.1',
+    enter: host => [
+      ...namespace.enter,
+      ...(host === SERVERS_HOST ? ['nsenter', `--net=${tier.directory}/net`, '--'] : []),
+    ],
+    [Symbol.asyncDispose]: () => namespace[Symbol.asyncDispose](),
+  })
+  cpSync(join(import.meta.dirname, 'etc'), tier.directory, { recursive: true })
+  for (const { path, text } of CONFIGS) writeFileSync(join(tier.directory, basename(path)), text)
+  await namespace.exec('sh', '-ec', SETUP, tier.directory)
+  return tier
+}
 
-  static async open(): Promise<Site> {
-    const site = new Site(await Namespace.open({ ownNetwork: true }))
-    cpSync(join(import.meta.dirname, 'etc'), site.directory, { recursive: true })
-    for (const { path, text } of CONFIGS) writeFileSync(join(site.directory, basename(path)), text)
-    await site.#namespace.exec('sh', '-ec', SETUP, site.directory)
-    return site
-  }
-
-  /** @param host where the command runs. Default: the balancer */
-  start(
-    command: readonly string[],
-    env: Readonly<Record<string, string>> = {},
-    host: 'balancer' | 'servers' = 'balancer',
-  ): TestProcess {
-    const enter = host === 'servers' ? ['nsenter', `--net=${join(this.directory, 'net')}`, '--'] : []
-    const started = new TestProcess([...this.#namespace.enter, ...enter, ...command], env)
-    this.#parts.push(started)
-    return started
-  }
-
-  /** Runs a command on the balancer. @returns the exit status and the output */
-  async run(command: readonly string[], env: Readonly<Record<string, string>> = {}) {
-    const started = this.start(command, env)
-    return { status: await started.exited, output: started.output }
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#parts.map(one => one.end('SIGKILL')))
-    await this.#namespace[Symbol.asyncDispose]()
-    rmSync(this.directory, { recursive: true, force: true })
-  }
+/** Runs a command on the balancer to its end. */
+export async function outcomeOf(
+  site: Tier,
+  command: readonly string[],
+  env: Readonly<Record<string, string>> = {},
+) {
+  const started = site.spawn(command, env)
+  return { status: await started.exited, output: started.output }
 }

@@ -7,8 +7,9 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { MUSTER, programPath } from '../../../lab/harness/programs.ts'
+import type { Tier } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import { CONFIGS, expectationsOf, Site } from './site.ts'
+import { CONFIGS, expectationsOf, openSite, outcomeOf, SERVERS_HOST } from './site.ts'
 
 /** The address of the new member. Like all addresses of its host, it has web servers. */
 const NEW = '10.0.1.99'
@@ -17,24 +18,24 @@ const TIMES = '12'
 
 type Answers = readonly (readonly string[])[]
 
-async function ask(site: Site, requests: readonly string[]): Promise<Answers> {
+async function ask(site: Tier, requests: readonly string[]): Promise<Answers> {
   const script = join(import.meta.dirname, 'ask.mjs')
-  const { output } = await site.run([process.execPath, script, TIMES, ...requests])
+  const { output } = await outcomeOf(site, [process.execPath, script, TIMES, ...requests])
   return JSON.parse(output) as Answers
 }
 
 /** Waits until a frontend listens, or until none does. */
-async function until(site: Site, isServing: boolean, request = ''): Promise<void> {
+async function untilListens(site: Tier, isServing: boolean, request = ''): Promise<void> {
   await eventually(
     () => ask(site, [request]),
     ([answers = []]) => isServing === !answers.some(answer => answer.startsWith('ECONN')),
   )
 }
 
-async function startServers(site: Site): Promise<void> {
+async function startServers(site: Tier): Promise<void> {
   const script = join(import.meta.dirname, 'servers.mjs')
   const certificate = join(site.directory, 'certs/site.pem')
-  const servers = site.start([process.execPath, script, certificate], {}, 'servers')
+  const servers = site.spawn([process.execPath, script, certificate], {}, SERVERS_HOST)
   await eventually(
     () => servers.output,
     output => output.includes('all listen'),
@@ -42,10 +43,10 @@ async function startServers(site: Site): Promise<void> {
 }
 
 /** Starts an agent with the imported files. @returns its settings */
-function startMuster(site: Site, directory: string, env: Readonly<Record<string, string>>) {
+function startMuster(site: Tier, directory: string, env: Readonly<Record<string, string>>) {
   const file = join(directory, 'muster.yaml')
   const places = ['-bind', '10.0.0.1', '-state-dir', join(directory, 's')]
-  site.start([process.execPath, MUSTER, 'agent', '-f', file, '-node', 'lb', ...places], env)
+  site.spawn([process.execPath, MUSTER, 'agent', '-f', file, '-node', 'lb', ...places], env)
   return parse(readFileSync(file, 'utf8'))
 }
 
@@ -53,9 +54,10 @@ test.concurrent.for(CONFIGS)(
   '$path serves as before, or one sentence says why not',
   async ({ path, text }) => {
     const { env, requests, member, refusal } = expectationsOf(text)
-    await using site = await Site.open()
+    await using site = await openSite()
     const directory = join(site.directory, 'muster')
-    const { status, output } = await site.run(
+    const { status, output } = await outcomeOf(
+      site,
       [process.execPath, MUSTER, 'import', path, '-d', directory],
       env,
     )
@@ -63,14 +65,14 @@ test.concurrent.for(CONFIGS)(
     expect(status).toBe(refusal === undefined ? 0 : 1)
     if (refusal !== undefined) return
     await startServers(site)
-    site.start([programPath('haproxy'), '-W', '-db', '-f', path, '-p', '/run/stock.pid'], env)
-    await until(site, true, requests[0])
+    site.spawn([programPath('haproxy'), '-W', '-db', '-f', path, '-p', '/run/stock.pid'], env)
+    await untilListens(site, true, requests[0])
     const before = await ask(site, requests)
-    await site.run(['sh', '-c', 'kill $(cat /run/stock.pid)'])
-    await until(site, false, requests[0])
+    await outcomeOf(site, ['sh', '-c', 'kill $(cat /run/stock.pid)'])
+    await untilListens(site, false, requests[0])
 
     const { balancer, cluster } = startMuster(site, directory, env)
-    await until(site, true, requests[0])
+    await untilListens(site, true, requests[0])
     expect(await ask(site, requests)).toEqual(before)
 
     const [pool = '', request = ''] = member ?? []
@@ -88,7 +90,7 @@ test.concurrent.for(CONFIGS)(
       '-profile',
       'local',
     ]
-    site.start([...serf, ...joining], {}, 'servers')
+    site.spawn([...serf, ...joining], {}, SERVERS_HOST)
     await eventually(
       () => ask(site, [request]),
       ([answers = []]) => answers.some(answer => answer.includes(`\n${NEW}:`)),
