@@ -2,130 +2,33 @@
  * `muster demo`: a balancer and its servers under load on one machine, to watch, or to test with
  * `--check`.
  */
-import { constants, setPriority } from 'node:os'
-import { Scope, systemClock, systemRandom } from '../../src/base/index.ts'
-import { type Load, startLoad } from '../load/index.ts'
-import { actDocument, actTable, objections } from './act-table.ts'
-import { performActs } from './check.ts'
-import { watchLive } from './live.ts'
-import { DEMO_HELP, type DemoOptions, parseDemoOptions } from './options.ts'
-import { EXIT } from '../../src/cli/output/exit.ts'
-import { print, printJson } from '../../src/cli/output/output.ts'
+import { systemClock } from '../../src/base/index.ts'
+import { type CommandSpec, option } from '../../src/cli/options/command-spec.ts'
 import { GUARD_FLAG, runGuard } from '../harness/leftovers.ts'
-import type { DemoTier } from '../harness/demo-tier.ts'
-import { openTier } from '../harness/open-tier.ts'
+import { demoOptions, type TypedOptions } from './options.ts'
 
-/** The number of servers at the start. */
-const SERVERS = 3
-/** The check promises at least this many requests a second. */
-const RATE_MIN = 500
-
-const clock = systemClock
-
-/** @returns the exit code. Everything that was started has ended by then, also after Ctrl-C */
-export async function runDemo(argv: string[]): Promise<number> {
-  const [flag, run, directory] = argv
-  if (flag === GUARD_FLAG && run !== undefined && directory !== undefined) {
-    await runGuard(run, directory, clock)
-    return EXIT.ok
-  }
-  const options = parseDemoOptions(argv)
-  if (options.help) {
-    process.stdout.write(DEMO_HELP)
-    return EXIT.ok
-  }
-  const interrupted = new AbortController()
-  const onSignal = () => interrupted.abort(new Error('interrupted'))
-  const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
-  for (const name of signals) process.on(name, onSignal)
-  try {
-    return await demonstrate(options, interrupted.signal)
-  } catch (failure) {
-    if (!interrupted.signal.aborted) throw failure
-    return 130
-  } finally {
-    for (const name of signals) process.off(name, onSignal)
-  }
-}
-
-async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<number> {
-  await using scope = new Scope()
-  const { engine, template } = options
-  const tier = await openTier(
-    { engine, template, servers: SERVERS },
-    { scope, clock, random: systemRandom, say },
-    signal,
-  )
-  const banner = bannerOf(tier)
-  say(banner)
-  const load = scope.use(
-    startLoad(
-      {
-        url: tier.site,
-        ratePerSecond: options.ratePerSecond,
-        serverHeader: 'x-backend-name',
-        echo: true,
-      },
-      { clock, random: systemRandom },
-      signal,
+export const command: CommandSpec = {
+  options: [
+    option('--check', 'add, stop and kill servers without a terminal, then print a table'),
+    option('--template <NAME>', "HAProxy's template: slots, named or classic (default: slots)"),
+    option(
+      '--engine <NAME>',
+      'who gossips: muster, or a real serf agent beside each agent (default: muster)',
     ),
-  )
-  if (options.check) return await check(tier, load, options, signal)
-  await watchLive({ tier, load, clock, banner }, signal)
-  return EXIT.ok
-}
+    option('--seconds <N>', 'length of the check, 35 to 3600 (default: 60)'),
+    option('--rate <N>', 'requests per second, 1 to 5000 (default: 50, with --check 600)'),
+    option(`${GUARD_FLAG} <RUN_AND_DIRECTORY...>`, 'clean up after another demo').hideHelp(),
+  ],
+  notes: `Keys: a adds a server, s stops one, k kills one (kill -9), q quits. -o json needs --check.
 
-async function check(
-  tier: DemoTier,
-  load: Load,
-  options: DemoOptions,
-  signal: AbortSignal,
-): Promise<number> {
-  raisePriority()
-  const { version = 'unknown' } = (await tier.balancerAgent.status()).balancer?.haproxy ?? {}
-  const { seconds, ratePerSecond, template, engine } = options
-  const settings = `template ${template}, engine ${engine}, HAProxy ${version}`
-  say(`checking for ${seconds} s at ${ratePerSecond} requests a second, ${settings}`)
-  const startedAtMs = clock.nowMs()
-  const acts = await performActs({ tier, load, clock, say }, options, signal)
-  const ranForMs = clock.nowMs() - startedAtMs
-  await load.stop()
-  load.reconcile(tier.executed())
-  const stats = load.stats()
-  const against = objections(acts, stats, { template: options.template, ranForMs, rateMin: RATE_MIN })
-  if (options.output === 'json') printJson(actDocument(acts, stats, against))
-  else print(actTable(acts, stats))
-  for (const { id, kind, what, countedAs, how, tookMs, server } of stats.failures) {
-    say(
-      `${countedAs}: ${kind} ${id}: ${what} after ${tookMs.toFixed(0)} ms, ${how}${server ? `, ${server}` : ''}`,
-    )
-  }
-  for (const objection of against) say(`failed: ${objection}`)
-  if (against.length > 0) say(`--- balancer\n${tier.lastLinesOf('balancer', 30)}`)
-  else
-    say(
-      `passed: ${stats.sent} requests, ${stats.posts} of them POSTs; ${stats.unknown} unknown at the kills`,
-    )
-  return against.length === 0 ? EXIT.ok : EXIT.failed
-}
-
-/**
- * The clients of the check run in this process. Real clients have machines of their own, so a
- * busy machine should not slow these down.
- */
-function raisePriority(): void {
-  try {
-    setPriority(constants.priority.PRIORITY_HIGH)
-  } catch {
-    // Only root may do this.
-  }
-}
-
-function bannerOf(tier: DemoTier): string {
-  const servers = tier.servers.map(({ name, ip, port }) => `${name.padEnd(10)} http://${ip}:${port}/`)
-  return [`site       ${tier.site}`, `statistics ${tier.statsUrl}`, ...servers].join('\n')
-}
-
-function say(sentence: string): void {
-  process.stderr.write(`${sentence}\n`)
+Exit status: 0 if the demo ended normally. With --check, also no request may be lost or doubled, and traffic must follow each
+change of the servers. 1 otherwise; 2 wrong usage; 130 interrupted.`,
+  examples: ['muster demo --check --seconds 90 -o json'],
+  connection: 'none',
+  async run(typed: TypedOptions & { readonly guard?: readonly string[] }) {
+    const [run, directory] = typed.guard ?? []
+    if (run !== undefined && directory !== undefined) return await runGuard(run, directory, systemClock)
+    const options = demoOptions(typed)
+    process.exitCode = await (await import('./run.ts')).runDemo(options)
+  },
 }

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
+import { runMuster } from '../../src/cli/program.ts'
 import { RequestLog } from '../load/index.ts'
 import { actDocument, actTable, objections } from './act-table.ts'
-import { parseDemoOptions } from './options.ts'
+import { demoOptions } from './options.ts'
 
 const good = { kind: 'good', server: 'web-1' } as const
 const lost = { kind: 'bad', error: 'status 503', mayHaveRun: false } as const
@@ -56,17 +57,23 @@ test('for programs the table is a document', () => {
   expect(actDocument([never], stats, [])).toMatchObject({
     acts: [{}, { followedMs: null, problem: 'it still serves' }],
   })
-  expect(parseDemoOptions(['--check', '-o', 'json'])).toMatchObject({ output: 'json' })
-  expect(() => parseDemoOptions(['-o', 'json'])).toThrow('-o json is for --check')
+  expect(demoOptions({ check: true, output: 'json' })).toMatchObject({ output: 'json' })
+  expect(() => demoOptions({ output: 'json' })).toThrow('-o json is for --check')
 })
 
 test('options have defaults and limits, and say what is wrong', () => {
-  expect(parseDemoOptions([])).toMatchObject({ check: false, template: 'slots', ratePerSecond: 50 })
-  expect(parseDemoOptions(['--check', '--template', 'named'])).toMatchObject({
+  expect(demoOptions({})).toMatchObject({ check: false, template: 'slots', ratePerSecond: 50 })
+  expect(demoOptions({ check: true, template: 'named' })).toMatchObject({
     template: 'named',
     ratePerSecond: 600,
   })
-  for (const bad of [['--template', 'x'], ['--seconds', '1'], ['--rate', 'x'], ['--nope']]) {
-    expect(() => parseDemoOptions(bad)).toThrow()
-  }
+})
+
+test.each([
+  [['--template', 'x'], '--template: "x" is none of slots, named, classic'],
+  [['--seconds', '1'], '--seconds: "1" is not a whole number from 35'],
+  [['--rate', 'x'], '--rate: "x" is not a whole number'],
+  [['--nope'], "unknown option '--nope'"],
+])('the demo refuses %j before it starts anything', async (args, error) => {
+  await expect(runMuster(['demo', ...args])).rejects.toThrow(error)
 })

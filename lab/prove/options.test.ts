@@ -1,8 +1,25 @@
+import { Command } from 'commander'
 import { expect, test } from 'vitest'
-import { readProve } from './options.ts'
+import { splitAtDashes } from '../../src/cli/options/command-spec.ts'
+import { runMuster } from '../../src/cli/program.ts'
+import { command } from './command.ts'
+import { type ProveCommand, readProve } from './options.ts'
+
+/** Parses the words after `muster prove`, and runs nothing. */
+function parseProve(words: readonly string[]): ProveCommand {
+  const muster = new Command()
+    .exitOverride()
+    .enablePositionalOptions()
+    .configureOutput({ writeErr() {} })
+  const prove = muster.command('prove [arguments...]')
+  for (const option of command.options) prove.addOption(option)
+  muster.parse(['prove', ...words], { from: 'user' })
+  const { args, program } = splitAtDashes(prove)
+  return readProve(prove.opts(), args, program)
+}
 
 test('a command is what stands behind --, whatever it looks like', () => {
-  const read = readProve([
+  const read = parseProve([
     '--url',
     'http://site/',
     '--rate',
@@ -23,7 +40,7 @@ test('a command is what stands behind --, whatever it looks like', () => {
 })
 
 test('scenarios have defaults of their own', () => {
-  expect(readProve(['churn', '--seed', '7'])).toMatchObject({
+  expect(parseProve(['churn', '--seed', '7'])).toMatchObject({
     kind: 'scenario',
     rate: 300,
     durationMs: 60_000,
@@ -33,14 +50,14 @@ test('scenarios have defaults of their own', () => {
 })
 
 test('marks and kills are passed on as words', () => {
-  expect(readProve(['mark', 'second', 'act'])).toEqual({
+  expect(parseProve(['mark', 'second', 'act'])).toEqual({
     kind: 'tell',
     words: ['mark', 'second', 'act'],
   })
-  expect(readProve(['kill-begins'])).toEqual({ kind: 'tell', words: ['kill-begins'] })
+  expect(parseProve(['kill-begins'])).toEqual({ kind: 'tell', words: ['kill-begins'] })
 })
 
-test('wrong options are refused with an error that names them', () => {
+test('wrong options are refused with an error that names them', async () => {
   const site = ['--url', 'http://site/']
   for (const [args, words] of [
     [['--rate', '5', '--', 'x'], /--url: is missing/],
@@ -57,7 +74,7 @@ test('wrong options are refused with an error that names them', () => {
     [['churn', 'more'], /after --/],
     [['mark'], /needs a name/],
     [['--nope'], /nope/],
-    [[...site, '-o', 'yaml'], /yaml/],
   ] as const)
-    expect(() => readProve(args)).toThrow(words)
+    expect(() => parseProve(args)).toThrow(words)
+  await expect(runMuster(['prove', ...site, '-o', 'yaml'])).rejects.toThrow('yaml')
 })

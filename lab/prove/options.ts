@@ -1,8 +1,8 @@
-import { parseArgs } from 'node:util'
-import { messageOf, parseDuration } from '../../src/base/index.ts'
-import { type Kind, KINDS } from '../load/index.ts'
-import { type Format, parseFormat } from '../../src/cli/output/output.ts'
+import { parseDuration } from '../../src/base/index.ts'
+import { type Kind, KINDS } from '../load/kinds.ts'
+import { type Format, formatOf, type OutputOptions } from '../../src/cli/output/output.ts'
 import { UsageError } from '../../src/cli/output/usage-error.ts'
+import { toChoice } from '../../src/cli/options/to-choice.ts'
 import { toInteger } from '../../src/cli/options/to-integer.ts'
 
 export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
@@ -44,8 +44,8 @@ export interface ScenarioOptions extends LoadOptions {
   readonly seed: number | undefined
 }
 
+/** The checked command line of `muster prove`, in one of its three forms. */
 export type ProveCommand =
-  | { readonly kind: 'help' }
   /** A message from COMMAND to the `muster prove` that runs it. */
   | { readonly kind: 'tell'; readonly words: readonly string[] }
   | ({ readonly kind: 'run' } & RunOptions)
@@ -54,68 +54,47 @@ export type ProveCommand =
 /** The words that COMMAND can send, which are also arguments of `muster prove`. */
 export const WORDS = ['mark', 'kill-begins', 'kill-ends'] as const
 export const SOCKET_VARIABLE = 'PROVE_SOCKET'
-const RATE_MAX = 5000
+export const RATE_MAX = 5000
 const SEED_MAX = 2 ** 32 - 1
 
-export const HELP = `Sends requests while something else runs, and counts lost, doubled and unknown requests.
+type TextOption =
+  | 'url'
+  | 'rate'
+  | 'kinds'
+  | 'duration'
+  | 'timeout'
+  | 'wsPath'
+  | 'wsLife'
+  | 'serverHeader'
+  | 'tail'
+  | 'seed'
+  | 'template'
 
-usage: muster prove --url URL [options] -- COMMAND …   send requests to a site while COMMAND runs
-       muster prove --url URL --duration 60s           only send requests
-       muster prove SCENARIO [options]                 start a tier on this machine, and disturb it:
-                                                       ${SCENARIOS.join(', ')}
-       muster prove mark NAME                          in COMMAND: start a new act, a row of the table
-       muster prove kill-begins [SERVER]               in COMMAND: call it before you kill or freeze SERVER
-       muster prove kill-ends [SERVER]                 in COMMAND: call it when SERVER is gone, or runs again
+/** The options as they were typed. */
+export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, string>> {
+  readonly ledger?: readonly string[]
+  readonly echo?: boolean
+  readonly insecure?: boolean
+}
 
-Requests are sent at a fixed rate, whether earlier ones are answered or not. There are five kinds: close (a new connection
-for each request), keep-alive, post (with an id, as ?id= and x-request-id), browser (a POST that is sent again if its connection
-closes without an answer, as browsers do), and websocket (messages that are echoed).
-
-  lost      a request without a good answer
-  doubled   a POST that ran twice, according to the servers' ledgers, or a message with two echoes
-  unknown   a request in flight at a kill or freeze that must not be repeated: a POST, or a WebSocket message to that server
-
-  --url URL            the site, http or https; a status from 200 to 399 is a good answer
-  --rate N             requests per second of each kind, 1 to ${RATE_MAX}; default 50, scenarios 300
-  --kinds LIST         kinds to send: ${KINDS.join(',')}; default close,keep-alive, scenarios all
-  --duration T         how long to send requests without COMMAND, or to run a scenario; default 60s
-  --timeout T          a request without an answer in this time is lost; default 15s
-  --ledger FILE|URL    ids that servers have executed: a file, or http://SERVER/.muster/ledger (library muster/ledger);
-                       repeatable; without it, POSTs that ran twice are not found
-  --ws-path PATH       path for WebSockets; default /ws
-  --ws-life T          maximum life of a WebSocket; default 10s
-  --server-header H    response header with the server's name; default x-backend-name
-  --echo               a good answer must contain the request's id
-  --insecure           accept any certificate
-  --tail T             how long to send requests after COMMAND; default 2s
-  --seed N             scenarios: repeat the acts of a run with this seed
-  --template NAME      scenarios: HAProxy's template: slots (built in), or file (a file as users have it)
-  -o, --output FORMAT  text or json; with json, the output of COMMAND goes to standard error
-
-COMMAND can also use the unix socket in ${SOCKET_VARIABLE}: each line, such as "mark NAME", is answered with "ok" or an error.
-
-Exit status: 0 if COMMAND succeeded, no request was lost or doubled, and all unknown ones were in flight at a kill or freeze;
-1 otherwise; 2 wrong usage; 130 interrupted, with the results so far. More: docs/proving.md
-
-examples: muster prove --url http://10.0.0.1/ --kinds close,keep-alive,post --ledger /srv/executed -- ./deploy.sh
-          muster prove churn --duration 10m --rate 300 --seed 7`
-
-/** @param args with two dashes. @throws UsageError */
-export function readProve(args: readonly string[]): ProveCommand {
-  const separator = args.indexOf('--')
-  const own = separator < 0 ? args : args.slice(0, separator)
-  if ((WORDS as readonly string[]).includes(own[0] ?? '')) return tellOf(own)
-  const { values, positionals } = parsed(own)
-  if (values.help === true || args.length === 0) return { kind: 'help' }
-  const [scenario, ...more] = positionals
+/**
+ * Checks the command line, and adds the defaults of its form.
+ * @param command the words after `--`; undefined without `--`
+ * @throws UsageError
+ */
+export function readProve(
+  typed: TypedOptions,
+  args: readonly string[],
+  command: readonly string[] | undefined,
+): ProveCommand {
+  const [first, ...more] = args
+  if (WORDS.some(word => word === first)) return tellOf([...args, ...(command ?? [])])
   if (more.length > 0)
     throw new UsageError(`unexpected ${more.join(' ')}; write the command after --${SEE}`)
-  const command = separator < 0 ? undefined : args.slice(separator + 1)
-  return scenario === undefined ? runOf(values, command) : scenarioOf(scenario, values, command)
+  return first === undefined ? runOf(typed, command) : scenarioOf(first, typed, command)
 }
 
 const SEE = '; see muster prove --help'
-type Values = ReturnType<typeof parsed>['values']
 
 function tellOf(words: readonly string[]): ProveCommand {
   if (words[0] === 'mark' && words[1] === undefined)
@@ -123,102 +102,80 @@ function tellOf(words: readonly string[]): ProveCommand {
   return { kind: 'tell', words }
 }
 
-function runOf(values: Values, command: readonly string[] | undefined): ProveCommand {
-  const { url, duration } = values
+function runOf(typed: TypedOptions, command: readonly string[] | undefined): ProveCommand {
+  const { url, duration } = typed
   if (url === undefined || !/^https?:$/.test(protocolOf(url)))
     throw new UsageError(
       `--url: ${url === undefined ? 'is missing' : `"${url}" is not http:// or https://`}${SEE}`,
     )
   for (const flag of ['seed', 'template'] as const)
-    if (values[flag] !== undefined) throw new UsageError(`--${flag} is only for scenarios${SEE}`)
+    if (typed[flag] !== undefined) throw new UsageError(`--${flag} is only for scenarios${SEE}`)
   if (command !== undefined && command.length === 0)
     throw new UsageError(`the command after -- is missing${SEE}`)
   if (command !== undefined && duration !== undefined)
     throw new UsageError('--duration is only for use without COMMAND')
-  const kinds = kindsOf(values.kinds ?? 'close,keep-alive')
+  const kinds = kindsOf(typed.kinds ?? 'close,keep-alive')
   return {
     kind: 'run',
     url,
     command,
-    ...shared(values, 50, kinds),
+    ...shared(typed, 50, kinds),
     durationMs: durationOf('duration', duration ?? '60s', 1000),
-    tailMs: durationOf('tail', values.tail ?? '2s', 0),
-    socketPath: values['ws-path'] ?? '/ws',
-    serverHeader: (values['server-header'] ?? 'x-backend-name').toLowerCase(),
-    echo: values.echo === true,
-    insecure: values.insecure === true,
-    ledgers: values.ledger ?? [],
+    tailMs: durationOf('tail', typed.tail ?? '2s', 0),
+    socketPath: typed.wsPath ?? '/ws',
+    serverHeader: (typed.serverHeader ?? 'x-backend-name').toLowerCase(),
+    echo: typed.echo === true,
+    insecure: typed.insecure === true,
+    ledgers: typed.ledger ?? [],
   }
 }
 
 function scenarioOf(
   name: string,
-  values: Values,
+  typed: TypedOptions,
   command: readonly string[] | undefined,
 ): ProveCommand {
-  const scenario = SCENARIOS.find(one => one === name)
+  const scenario = SCENARIOS.find(known => known === name)
   if (scenario === undefined) throw new UsageError(`"${name}" is none of ${SCENARIOS.join(', ')}${SEE}`)
   if (command !== undefined) throw new UsageError(`the scenario ${name} takes no COMMAND${SEE}`)
-  for (const flag of SITE_FLAGS) {
-    if (values[flag] !== undefined)
-      throw new UsageError(`--${flag} is only for your own site, not for ${name}${SEE}`)
+  const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
+  const forSites = {
+    url,
+    'ws-path': wsPath,
+    'server-header': serverHeader,
+    echo,
+    insecure,
+    ledger,
+    tail,
   }
+  for (const [flag, value] of Object.entries(forSites))
+    if (value !== undefined)
+      throw new UsageError(`--${flag} is only for your own site, not for ${name}${SEE}`)
   return {
     kind: 'scenario',
     scenario,
-    ...shared(values, 300, kindsOf(values.kinds ?? KINDS.join(','))),
-    durationMs: durationOf('duration', values.duration ?? '60s', 10_000),
-    template: templateOf(values.template, scenario),
-    seed: toInteger('seed', values.seed, 0, SEED_MAX),
+    ...shared(typed, 300, kindsOf(typed.kinds ?? KINDS.join(','))),
+    durationMs: durationOf('duration', typed.duration ?? '60s', 10_000),
+    template: templateOf(typed.template, scenario),
+    seed: toInteger('seed', typed.seed, 0, SEED_MAX),
   }
 }
 
 function templateOf(text: string | undefined, scenario: ScenarioName): 'slots' | 'file' | undefined {
   if (text === undefined) return undefined
-  if (text !== 'slots' && text !== 'file')
-    throw new UsageError(`--template: "${text}" is none of slots, file`)
-  if (text === 'slots' && scenario === 'reload')
+  const template = toChoice('--template', text, ['slots', 'file'])
+  if (template === 'slots' && scenario === 'reload')
     throw new UsageError('--template: reload works only with file')
-  return text
+  return template
 }
 
-const SITE_FLAGS = ['url', 'ws-path', 'server-header', 'echo', 'insecure', 'ledger', 'tail'] as const
-
-function shared(values: Values, rate: number, kinds: readonly Kind[]): LoadOptions {
+function shared(typed: TypedOptions, rate: number, kinds: readonly Kind[]): LoadOptions {
   return {
-    rate: toInteger('rate', values.rate, 1, RATE_MAX) ?? rate,
+    rate: toInteger('rate', typed.rate, 1, RATE_MAX) ?? rate,
     kinds,
-    timeoutMs: durationOf('timeout', values.timeout ?? '15s', 100),
-    socketLifeMs: durationOf('ws-life', values['ws-life'] ?? '10s', 100),
-    output: parseFormat(values.output ?? 'text'),
-  }
-}
-
-const text = { type: 'string' } as const
-const flag = { type: 'boolean' } as const
-/** The options in the form that `parseArgs` takes. */
-export const PROVE_OPTIONS = {
-  ...{
-    rate: text,
-    kinds: text,
-    duration: text,
-    timeout: text,
-    'ws-life': text,
-    tail: text,
-    seed: text,
-    template: text,
-  },
-  ...{ url: text, 'ws-path': text, 'server-header': text, echo: flag, insecure: flag },
-  ledger: { type: 'string', multiple: true },
-  output: { type: 'string', short: 'o' },
-  help: { type: 'boolean', short: 'h' },
-} as const
-
-function parsed(args: readonly string[]) {
-  try {
-    return parseArgs({ args: [...args], allowPositionals: true, options: PROVE_OPTIONS })
-  } catch (cause) {
-    throw new UsageError(`${messageOf(cause)}${SEE}`, { cause })
+    timeoutMs: durationOf('timeout', typed.timeout ?? '15s', 100),
+    socketLifeMs: durationOf('ws-life', typed.wsLife ?? '10s', 100),
+    output: formatOf(typed),
   }
 }
 
@@ -227,9 +184,7 @@ function protocolOf(url: string): string {
 }
 
 function kindsOf(text: string): Kind[] {
-  const words = text.split(',')
-  const wrong = words.find(word => !(KINDS as readonly string[]).includes(word))
-  if (wrong !== undefined) throw new UsageError(`--kinds: "${wrong}" is none of ${KINDS.join(', ')}`)
+  const words = text.split(',').map(word => toChoice('--kinds', word, KINDS))
   return KINDS.filter(kind => words.includes(kind))
 }
 

@@ -20,8 +20,9 @@ import { exitCodeOf } from './output/exit.ts'
 import { runImport, takeOverHaproxy } from './commands/import.ts'
 import { createLog, formatRecord } from './host/log.ts'
 import { runLogs } from './commands/logs.ts'
-import { runApply, runRollback } from './commands/plan.ts'
-import { program } from './program.ts'
+import { runApply } from './commands/apply.ts'
+import { runRollback } from './commands/rollback.ts'
+import { runMuster } from './program.ts'
 import { runRestart } from './commands/restart.ts'
 import { newKey } from './serf/keygen.ts'
 import { statusText } from './commands/status.ts'
@@ -380,9 +381,7 @@ test('restart --everywhere also watches the only host, and fails if the new vers
 
 test('the error for an unknown option starts with muster:, like all other errors', async () => {
   const told = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
-  await expect(program().parseAsync(['members', '--nope'], { from: 'user' })).rejects.toThrow(
-    'unknown option',
-  )
+  await expect(runMuster(['members', '--nope'])).rejects.toThrow('unknown option')
   const text = told.mock.calls.map(([one]) => String(one)).join('')
   vi.restoreAllMocks()
   expect(text).toMatch(/^muster: unknown option '--nope'/)

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { LAB_OPTIONS } from './lab-options.ts'
-import { program } from './program.ts'
+import { wholeProgram } from './program.ts'
 
+const { commands } = await wholeProgram()
 const lines = readFileSync(new URL('../../docs/commands.md', import.meta.url), 'utf8').split('\n')
 /** Options that many commands have; docs/commands.md describes them once. */
 const SHARED = ['-output', '-o', '-socket', '-rpc-addr', '-rpc-auth', '-format', '-help', '-h']
@@ -14,16 +14,14 @@ const isIn = (text: string) => (flag: string) => new RegExp(`(?<![\\w-])-?${flag
  * two.
  */
 function flagsOf(name: string): string[] {
-  const own = LAB_OPTIONS[name]
-  if (own !== undefined) return Object.keys(own.options).map(flag => `-${flag}`)
-  const options = program().commands.find(command => command.name() === name)?.options ?? []
-  return options.flatMap(({ short, long }) =>
-    [short, long?.replace('--', '-')].filter(flag => flag !== undefined),
-  )
+  const options = commands.find(command => command.name() === name)?.options ?? []
+  return options
+    .filter(({ hidden }) => !hidden)
+    .flatMap(({ short, long }) => [short, long?.replace('--', '-')].filter(flag => flag !== undefined))
 }
 
 test('docs/commands.md describes every command and every flag', () => {
-  const missing = program().commands.flatMap(command => {
+  const missing = commands.flatMap(command => {
     const name = command.name()
     const about = lines.filter(line => line.includes(`\`muster ${name}`))
     if (about.length === 0) return [name]

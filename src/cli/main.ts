@@ -1,18 +1,8 @@
 import { basename } from 'node:path'
 import { CommanderError } from 'commander'
-import { checkCommand, withTwoDashes } from './options/arguments.ts'
+import { withTwoDashes } from './options/arguments.ts'
 import { EXIT, fail } from './output/exit.ts'
-import { program } from './program.ts'
-
-/** The commands in `lab/`. They parse their own options. */
-const LAB_COMMANDS = new Map([
-  ['demo', async (args: string[]) => (await import('../../lab/demo/command.ts')).runDemo(args)],
-  ['prove', async (args: string[]) => (await import('../../lab/prove/command.ts')).runProve(args)],
-  [
-    'sim',
-    async (args: string[]) => (await import('../../lab/simulator/command/command.ts')).runSim(args),
-  ],
-])
+import { runMuster } from './program.ts'
 
 /** Returns the arguments after `muster serf`, or after a link to this program named `serf`. */
 function serfArguments(): string[] | undefined {
@@ -30,15 +20,10 @@ async function main(): Promise<void> {
     process.exit(exitCode) // open handles could keep the process alive
   }
   const args = withTwoDashes(process.argv.slice(2))
-  const runLabCommand = LAB_COMMANDS.get(args[0] ?? '')
-  if (runLabCommand !== undefined) {
-    process.exitCode = await runLabCommand(args.slice(1))
-    return
-  }
-  const muster = program()
-  const names = muster.commands.map(command => command.name())
-  checkCommand(args, names)
-  await muster.parseAsync(args, { from: 'user' })
+  if (args[0] !== 'sim') return await runMuster(args)
+  process.exitCode = await (await import('../../lab/simulator/command/command.ts')).runSim(
+    args.slice(1),
+  )
 }
 
 try {

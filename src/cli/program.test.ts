@@ -1,9 +1,12 @@
-import { execFile } from 'node:child_process'
+import { execFile, execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { MUSTER } from '../../lab/harness/programs.ts'
+import { runMuster, wholeProgram } from './program.ts'
+
+const whole = await wholeProgram()
 
 test('muster up reads muster.yaml of the current directory', async () => {
   const cwd = mkdtempSync(join(tmpdir(), 'up-'))
@@ -13,4 +16,29 @@ test('muster up reads muster.yaml of the current directory', async () => {
     execFile(process.execPath, [MUSTER, 'up'], { cwd }, (_failure, _output, text) => done(text))
   })
   expect(error).toContain('muster.yaml:1:1: unknown key "nonsense"')
+})
+
+test('muster --help lists the commands in groups, the daily ones first', () => {
+  const help = execFileSync(process.execPath, [MUSTER, '--help'], { encoding: 'utf8' })
+  expect(help).toMatch(
+    /\nEvery day:\n {2}status .*\n[^]*\nThe ring:\n {2}members [^]*\nOther commands:\n/,
+  )
+  expect(help).not.toContain('\nCommands:')
+})
+
+test('every command has an example, and -o if it prints data', () => {
+  const commands = whole.commands.filter(command => command.name() !== 'serf')
+  const withoutJson = commands.filter(({ options }) => !options.some(({ long }) => long === '--output'))
+  expect(withoutJson.map(command => command.name())).toEqual(['up', 'agent', 'completion'])
+  for (const command of commands) {
+    let help = ''
+    command.configureOutput({ writeOut: text => void (help += text) }).outputHelp()
+    expect(help).toMatch(/Example:\n {2}\$ .*muster /)
+  }
+})
+
+test('muster agent runs only the words after -- as a service', async () => {
+  await expect(runMuster(['agent', 'node', '--', 'app.js'])).rejects.toThrow(
+    'unexpected argument "node"; write -- before a command',
+  )
 })

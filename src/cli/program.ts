@@ -1,142 +1,301 @@
-/** All commands with their options. A command's code is loaded when it is called. */
-import { existsSync } from 'node:fs'
-import { Argument, Command, Option } from 'commander'
-import { SETTINGS } from '../config/settings.ts'
-import { isMainOfContainer, VERSION } from '../base/index.ts'
-import { addCommand, type AgentCommand } from './add-command.ts'
-import { API_COMMANDS } from './api-commands.ts'
-import { completionScript, SHELLS, type Shell } from './commands/completion.ts'
-import { exitOnOutputError, formatOf, print, printJson } from './output/output.ts'
-import { CLUSTER_COMMANDS } from './cluster-commands.ts'
-import { dirsForContainer } from './options/standard-dirs.ts'
-import { printable } from './output/table.ts'
-import { toInteger } from './options/to-integer.ts'
-import { UsageError } from './output/usage-error.ts'
+/**
+ * The list of all commands. The options and the code of a command are in `commands/NAME.ts`, which
+ * is loaded only when that command is named. `demo` and `prove` have their files in `lab/`.
+ */
+import { Command, type Option } from 'commander'
+import { VERSION } from '../base/index.ts'
+import { checkCommand, commandNameIn } from './options/arguments.ts'
+import { type CommandSpec, option } from './options/command-spec.ts'
+import { exitOnOutputError, parseFormat } from './output/output.ts'
 
-/** Commands that `main.ts` runs without Commander. Listed for the help and the completion. */
-const HELP_ONLY = {
-  'demo [options...]': 'run a balancer and three servers on this machine, under load',
-  'prove [options...]':
-    'send requests while a command runs, and count those that are lost or run twice',
-  'sim [options...]': 'simulate clusters with thousands of members: scenarios, studies, random tests',
-  'serf [command...]': "Serf's command, with exactly the same output; also through a link named serf",
+interface ListedCommand {
+  /** Name and arguments, for example `event <name> [payload]`. */
+  readonly usage: string
+  readonly description: string
+  /** `serf` has none: `main.ts` runs it without Commander, because it follows Go's rules for flags. */
+  readonly load?: () => Promise<{ readonly command: CommandSpec }>
 }
 
-export function program(): Command {
-  const muster = new Command('muster')
-  muster.description(
-    'A load-balanced tier that assembles itself: gossip, a supervisor and stock HAProxy in one agent.',
-  )
-  muster
+/** The groups of `muster --help` and of docs/commands.md, in their order. */
+const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
+  'Every day': [
+    {
+      usage: 'status',
+      description: 'show services, pools and servers, with the reason for each state',
+      load: () => import('./commands/status.ts'),
+    },
+    {
+      usage: 'why [name]',
+      description:
+        'explain the state of a server, pool, service or this node: first the reason, then the facts',
+      load: () => import('./commands/why.ts'),
+    },
+    {
+      usage: 'logs [service]',
+      description: 'show what services have written, also earlier instances and crashed ones',
+      load: () => import('./commands/logs.ts'),
+    },
+    {
+      usage: 'restart <service>',
+      description: 'replace the running instance of a service, and wait until it takes traffic',
+      load: () => import('./commands/restart.ts'),
+    },
+    {
+      usage: 'drain [server]',
+      description: 'take a server out of traffic on every balancer, and wait for its open requests',
+      load: () => import('./commands/drain.ts'),
+    },
+    {
+      usage: 'top',
+      description: 'show live whether users are affected, the traffic, and what runs now',
+      load: () => import('./commands/top.ts'),
+    },
+    {
+      usage: 'dashboard',
+      description: 'print a link to the page of this balancer; it works once',
+      load: () => import('./commands/dashboard.ts'),
+    },
+    {
+      usage: 'history [name]',
+      description: 'show what happened and why, or the pools at an earlier time',
+      load: () => import('./commands/history.ts'),
+    },
+    {
+      usage: 'doctor',
+      description: 'say what is wrong, and what to do; exit status 1 if anything is wrong',
+      load: () => import('./commands/doctor.ts'),
+    },
+  ],
+  'Changing the configuration': [
+    {
+      usage: 'plan',
+      description: 'show what muster apply would change, and how',
+      load: () => import('./commands/plan.ts'),
+    },
+    {
+      usage: 'apply',
+      description: 'apply the changed configuration files, either completely or not at all',
+      load: () => import('./commands/apply.ts'),
+    },
+    {
+      usage: 'rollback [generation]',
+      description: 'return to an earlier configuration of the balancer',
+      load: () => import('./commands/rollback.ts'),
+    },
+    {
+      usage: 'template [name]',
+      description: "print the built-in template of HAProxy's file, as a start for one of your own",
+      load: () => import('./commands/template.ts'),
+    },
+  ],
+  'Setting up a host': [
+    {
+      usage: 'init',
+      description: 'set up this host: write its configuration, and start the agent',
+      load: () => import('./commands/init.ts'),
+    },
+    {
+      usage: 'import <files...>',
+      description: 'take over a haproxy.cfg, a systemd unit, a supervisord.conf or a Procfile',
+      load: () => import('./commands/import.ts'),
+    },
+    {
+      usage: 'up [command...]',
+      description: 'run everything in ./muster.yaml, in the foreground',
+      load: () => import('./commands/up.ts'),
+    },
+    {
+      usage: 'agent [command...]',
+      description: "run an agent in the foreground; takes Serf's flags",
+      load: () => import('./commands/agent.ts'),
+    },
+    {
+      usage: 'handover',
+      description:
+        'end the agent for an upgrade, without leaving the ring; services and HAProxy keep running',
+      load: () => import('./commands/handover.ts'),
+    },
+  ],
+  'The ring': [
+    {
+      usage: 'members',
+      description: 'list the members of the ring',
+      load: () => import('./commands/members.ts'),
+    },
+    {
+      usage: 'join <address...>',
+      description: 'make the agent join a ring, through any of its members',
+      load: () => import('./commands/join.ts'),
+    },
+    {
+      usage: 'leave',
+      description: 'drain the services, leave the ring, and end the agent',
+      load: () => import('./commands/leave.ts'),
+    },
+    {
+      usage: 'force-leave <node>',
+      description: 'mark a failed member as left',
+      load: () => import('./commands/force-leave.ts'),
+    },
+    {
+      usage: 'keys',
+      description: 'list or change the encryption keys of the ring',
+      load: () => import('./commands/keys.ts'),
+    },
+    {
+      usage: 'keygen',
+      description: 'print a new key of 32 random bytes',
+      load: () => import('./commands/keygen.ts'),
+    },
+    {
+      usage: 'tags',
+      description: "print the agent's tags, or change them",
+      load: () => import('./commands/tags.ts'),
+    },
+    {
+      usage: 'event <name> [payload]',
+      description: 'send a user event to every member',
+      load: () => import('./commands/event.ts'),
+    },
+    {
+      usage: 'query <name> [payload]',
+      description: 'send a query to the members, and print their answers',
+      load: () => import('./commands/query.ts'),
+    },
+    {
+      usage: 'monitor',
+      description: "print the agent's log and the ring's events until Ctrl-C",
+      load: () => import('./commands/monitor.ts'),
+    },
+    {
+      usage: 'info',
+      description: "print the agent's own statistics",
+      load: () => import('./commands/info.ts'),
+    },
+    {
+      usage: 'rtt <node> [other]',
+      description:
+        'estimate the round-trip time between two members, or between a member and the agent',
+      load: () => import('./commands/rtt.ts'),
+    },
+    {
+      usage: 'reachability',
+      description: 'ask all alive members for an ack, and name those that do not answer',
+      load: () => import('./commands/reachability.ts'),
+    },
+  ],
+  Testing: [
+    {
+      usage: 'prove [arguments...]',
+      description: 'send requests while a command runs, and count those that are lost or run twice',
+      load: () => import('../../lab/prove/command.ts'),
+    },
+    {
+      usage: 'demo',
+      description: 'run a balancer and three servers on this machine, under load',
+      load: () => import('../../lab/demo/command.ts'),
+    },
+  ],
+  'Other commands': [
+    {
+      usage: 'serf [command...]',
+      description: "Serf's command, with exactly the same output; also through a link named serf",
+    },
+    {
+      usage: 'completion <shell>',
+      description: 'print a script for bash, zsh or fish that completes commands and options',
+      load: async () => ({
+        command: (await import('./commands/completion.ts')).completionCommand(wholeProgram),
+      }),
+    },
+    {
+      usage: 'version',
+      description: 'print the version',
+      load: () => import('./commands/version.ts'),
+    },
+  ],
+}
+
+/** Runs the command that `args` name. @throws UsageError, CommanderError, and the errors of the command */
+export async function runMuster(args: readonly string[]): Promise<void> {
+  const muster = await program(name => name === commandNameIn(args))
+  const names = muster.commands.map(command => command.name())
+  checkCommand(args, names)
+  await muster.parseAsync(args, { from: 'user' })
+}
+
+/** Loads all commands with their options. Only the completion needs that. */
+export function wholeProgram(): Promise<Command> {
+  return program(() => true)
+}
+
+async function program(isNeeded: (name: string) => boolean): Promise<Command> {
+  const muster = emptyProgram()
+  for (const [heading, commands] of Object.entries(GROUPS)) {
+    muster.commandsGroup(`${heading}:`)
+    for (const { usage, description, load } of commands) {
+      const command = muster.command(usage).description(description)
+      if (load !== undefined && isNeeded(command.name())) define(command, (await load()).command)
+    }
+  }
+  return muster.helpCommand('help [command]', 'print this help, or the help of a command')
+}
+
+function emptyProgram(): Command {
+  return new Command('muster')
+    .description(
+      'A load-balanced tier that assembles itself: gossip, a supervisor and stock HAProxy in one agent.',
+    )
     .exitOverride()
     .showHelpAfterError('(for help: muster COMMAND --help)')
     .enablePositionalOptions()
-  muster.configureOutput({
-    writeOut: text => {
-      exitOnOutputError()
-      process.stdout.write(text)
-    },
-    outputError: (text, write) => write(text.replace(/^error: /, 'muster: ')),
-  })
-  muster.configureHelp({ optionDescription: option => option.description }) // hides `(preset: …)`
-  muster
+    .configureOutput({
+      writeOut: text => {
+        exitOnOutputError()
+        process.stdout.write(text)
+      },
+      outputError: (text, write) => write(text.replace(/^error: /, 'muster: ')),
+    })
+    .configureHelp({ optionDescription: ({ description }) => description }) // hides `(preset: …)`
     .version(VERSION, '-v, --version', 'print the version')
     .helpOption('-h, --help', 'print this help')
-  muster.helpCommand('help [command]', 'print this help, or the help of a command')
-  for (const command of API_COMMANDS) addCommand(muster, command)
-  addRunAgentCommand(
-    muster,
-    'agent',
-    "run an agent in the foreground; takes Serf's flags",
-    'muster agent -node web-1 -bind 10.0.0.5 -tag role=backend -join 10.0.0.2',
-  )
-  addRunAgentCommand(muster, 'up', 'run everything in ./muster.yaml, in the foreground', 'muster up')
-  for (const command of CLUSTER_COMMANDS) addCommand(muster, command)
-  for (const [usage, description] of Object.entries(HELP_ONLY))
-    muster.command(usage).description(description).helpOption(false)
-  addCompletionCommand(muster)
-  addCommand(muster, VERSION_COMMAND)
-  return muster
 }
 
-function addRunAgentCommand(muster: Command, name: string, description: string, example: string): void {
-  const files: { kind: 'file' | 'dir'; path: string }[] = []
-  const flags: Record<string, string[]> = {}
-  const command = muster
-    .command(name)
-    .description(description)
-    .argument('[command...]', 'after --: a program to run as service web')
-  const addPathOption = (usage: string, help: string, kind: 'file' | 'dir') =>
-    command.addOption(
-      new Option(usage, help).argParser((path: string) => void files.push({ kind, path })),
-    )
-  addPathOption('-f, --config-file <FILE>', 'muster.yaml, or a JSON file of Serf; repeatable', 'file')
-  addPathOption('--config-dir <DIR>', 'all .json and .yaml files of a directory', 'dir')
-  command.option(
-    '--notification-fd <N>',
-    'write a line to this file descriptor when the agent is up, for s6',
-  )
-  for (const { flag, kind, placeholder, help } of SETTINGS) {
-    if (flag === '') continue // this setting has no flag
-    // An `inverted` flag negates its setting, for example `--disable-compression`.
-    const isBoolean = kind === 'boolean' || kind === 'inverted'
-    const option = new Option(`--${flag} ${isBoolean ? '[BOOL]' : `<${placeholder}>`}`, help)
-    option.preset('true') // `--rejoin` means `--rejoin true`
-    command.addOption(option.argParser((text: string) => void (flags[flag] ??= []).push(text)))
-  }
+const OUTPUT_OPTION = option('-o, --output <FORMAT>', 'text or json (default: text)').argParser(
+  parseFormat,
+)
+
+const SOCKET_OPTION = option(
+  '--socket <PATH>',
+  "the agent's unix socket (default: MUSTER_API_SOCKET, else /run/muster/agent.sock)",
+)
+
+const CONNECTION_OPTIONS: Readonly<Record<CommandSpec['connection'], readonly Option[]>> = {
+  api: [SOCKET_OPTION],
+  rpc: [
+    SOCKET_OPTION,
+    option('--rpc-addr <ADDR>', "use Serf's RPC at this TCP address instead (default: SERF_RPC_ADDR)"),
+    option('--rpc-auth <KEY>', 'the key for --rpc-addr (default: SERF_RPC_AUTH)'),
+  ],
+  none: [],
+}
+
+function define(command: Command, spec: CommandSpec): void {
+  const output = spec.printsJson === false ? [] : [OUTPUT_OPTION]
+  for (const each of [...spec.options, ...output, ...CONNECTION_OPTIONS[spec.connection]])
+    command.addOption(each)
+  // Only for the completion. The command checks its arguments itself, and says more than Commander.
+  const [first] = command.registeredArguments
+  if (first !== undefined && spec.choices !== undefined) first.argChoices = [...spec.choices]
+  if (spec.notes !== undefined) command.addHelpText('after', `\n${spec.notes}`)
   command.addHelpText(
     'after',
-    `
-Defaults are in parentheses. Every option also works with one dash, as in Serf.
-Without -f, the agent reads the file in MUSTER_CONFIG_FILE, else ${name === 'up' ? './muster.yaml, else ' : ''}/etc/muster/muster.yaml.
-All settings, with their environment variables: docs/configuration.md
-
-Example:
-  $ ${example}`,
+    ['\nExample:', ...spec.examples.map(example => `  $ ${example}`)].join('\n'),
   )
-  command.action(async (args: readonly string[], options: { readonly notificationFd?: string }) => {
-    if (args.length > 0 && !process.argv.includes('--'))
-      throw new UsageError(
-        `unexpected argument "${printable(args[0] ?? '')}"; write -- before a command`,
-      )
-    const usesDefaultFile = files.length === 0 && !process.env['MUSTER_CONFIG_FILE']
-    if (name === 'up' && usesDefaultFile && existsSync('muster.yaml'))
-      files.push({ kind: 'file', path: 'muster.yaml' })
-    const notificationFd = toInteger('notification-fd', options.notificationFd, 3, 15)
-    const { runAgent } = await import('./commands/agent.ts')
-    const dirs = isMainOfContainer() ? dirsForContainer() : undefined
-    process.exitCode = await runAgent({
-      files,
-      flags,
-      command: args,
-      notificationFd,
-      ...(dirs && { dirs }),
-    })
-    process.exit() // open handles could keep the process alive
-  })
-}
-
-const VERSION_COMMAND: AgentCommand = {
-  usage: 'version',
-  description: 'print the version',
-  options: [],
-  examples: ['muster version'],
-  connection: 'none',
-  run: async options => {
-    if (formatOf(options) === 'json')
-      printJson({ version: VERSION, protocol: { min: 2, max: 5, version: 5 } })
-    else print(`muster ${VERSION}\nAgent Protocol: 5 (Understands back to: 2)`)
-  },
-}
-
-function addCompletionCommand(muster: Command): void {
-  const shell = new Argument('<shell>', 'the shell').choices(SHELLS)
-  const command = muster
-    .command('completion')
-    .description('print a script that completes commands and options')
-  command.addArgument(shell).addHelpText('after', '\nExample:\n  $ source <(muster completion bash)')
-  command.action(async (name: Shell) => {
-    const { LAB_OPTIONS } = await import('./lab-options.ts')
-    print(completionScript(name, muster, LAB_OPTIONS).trimEnd())
+  command.action(async () => {
+    // If no agent answers, `run` throws the error.
+    if (spec.connection === 'api')
+      await (await import('./client/wait-for-agent.ts')).waitForAgent(command.opts())
+    await spec.run(command.opts(), command.args, command)
   })
 }

@@ -4,6 +4,14 @@ import { connectRpc, type RpcClient } from '../../serf/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { waitForAgent } from './wait-for-agent.ts'
+import { option } from '../options/command-spec.ts'
+import { parseFormat } from '../output/output.ts'
+
+/** For the commands that have this option in Serf. */
+export const FORMAT_OPTION = option(
+  '--format <FORMAT>',
+  "the same as -o; Serf's name for it",
+).argParser(parseFormat)
 
 /** The options of the commands that use Serf's RPC. */
 export interface RpcOptions extends ApiOptions {

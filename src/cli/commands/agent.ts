@@ -1,12 +1,20 @@
+import { existsSync } from 'node:fs'
 import {
   type AgentConfig,
   type ConfigInput,
   facilityNumber,
   loadConfig,
   loadLastGood,
+  SETTINGS,
 } from '../../config/index.ts'
 import type { Agent } from '../../agent/agent.ts'
-import { formatAddress, messageOf, systemClock, systemRandom } from '../../base/index.ts'
+import {
+  formatAddress,
+  isMainOfContainer,
+  messageOf,
+  systemClock,
+  systemRandom,
+} from '../../base/index.ts'
 import { statusAfter } from '../output/exit.ts'
 import { createLog, type ProcessLog } from '../host/log.ts'
 import { takeOwnVariables } from '../host/own-variables.ts'
@@ -15,6 +23,72 @@ import type { AgentOutput } from '../serf/console.ts'
 import { Signals } from '../host/signals.ts'
 import { Syslog } from '../host/syslog.ts'
 import { stopOwnUnit } from '../host/systemd.ts'
+import { type CommandSpec, option, splitAtDashes } from '../options/command-spec.ts'
+import { dirsForContainer } from '../options/standard-dirs.ts'
+import { toInteger } from '../options/to-integer.ts'
+import { printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export const command = agentCommand(
+  'muster agent -node web-1 -bind 10.0.0.5 -tag role=backend -join 10.0.0.2',
+)
+
+/**
+ * Makes the commands `agent` and `up`.
+ * @param localFile is read instead of /etc/muster/muster.yaml, if it exists
+ */
+export function agentCommand(example: string, localFile?: string): CommandSpec {
+  // Files and directories are in one list, because a later one beats an earlier one.
+  const files: { kind: 'file' | 'dir'; path: string }[] = []
+  const flags: Record<string, string[]> = {}
+  const pathOption = (usage: string, help: string, kind: 'file' | 'dir') =>
+    option(usage, help).argParser((path: string) => void files.push({ kind, path }))
+  const settingOptions = SETTINGS.filter(({ flag }) => flag !== '').map(
+    ({ flag, kind, placeholder, help }) => {
+      // An `inverted` flag negates its setting, for example `--disable-compression`.
+      const isBoolean = kind === 'boolean' || kind === 'inverted'
+      return option(`--${flag} ${isBoolean ? '[BOOL]' : `<${placeholder}>`}`, help)
+        .preset('true') // `--rejoin` means `--rejoin true`
+        .argParser((text: string) => void (flags[flag] ??= []).push(text))
+    },
+  )
+  return {
+    options: [
+      pathOption('-f, --config-file <FILE>', 'muster.yaml, or a JSON file of Serf; repeatable', 'file'),
+      pathOption('--config-dir <DIR>', 'all .json and .yaml files of a directory', 'dir'),
+      option(
+        '--notification-fd <N>',
+        'write a line to this file descriptor when the agent is up, for s6',
+      ),
+      ...settingOptions,
+    ],
+    notes: `A command after -- runs as the service web.
+Defaults are in parentheses. Every option also works with one dash, as in Serf.
+Without -f, the agent reads the file in MUSTER_CONFIG_FILE, else ${localFile === undefined ? '' : `./${localFile}, else `}/etc/muster/muster.yaml.
+All settings, with their environment variables: docs/configuration.md`,
+    examples: [example],
+    connection: 'none',
+    printsJson: false,
+    async run(options: { readonly notificationFd?: string }, _args, parsed) {
+      const { args, program = [] } = splitAtDashes(parsed)
+      if (args[0] !== undefined)
+        throw new UsageError(`unexpected argument "${printable(args[0])}"; write -- before a command`)
+      const usesDefaultFile = files.length === 0 && !process.env['MUSTER_CONFIG_FILE']
+      if (localFile !== undefined && usesDefaultFile && existsSync(localFile))
+        files.push({ kind: 'file', path: localFile })
+      const notificationFd = toInteger('notification-fd', options.notificationFd, 3, 15)
+      const dirs = isMainOfContainer() ? dirsForContainer() : undefined
+      process.exitCode = await runAgent({
+        files,
+        flags,
+        command: program,
+        notificationFd,
+        ...(dirs && { dirs }),
+      })
+      process.exit() // open handles could keep the process alive
+    },
+  }
+}
 
 /**
  * Runs an agent in the foreground until it is stopped.

@@ -2,12 +2,13 @@ import { execFileSync } from 'node:child_process'
 import { Argument, Command, Option } from 'commander'
 import { expect, test } from 'vitest'
 import { completionScript, SHELLS } from './completion.ts'
-import { LAB_OPTIONS } from '../lab-options.ts'
-import { program as muster } from '../program.ts'
+import { wholeProgram } from '../program.ts'
+
+const whole = await wholeProgram()
 
 function program(): Command {
   const muster = new Command('muster')
-  const members = muster.command('members').description("list the cluster's members")
+  const members = muster.command('members').description("list the ring's members")
   members.addOption(new Option('-o, --output <FORMAT>', 'text or json')).option('--watch', 'stay')
   muster.command('monitor').description('follow')
   muster.command('completion').addArgument(new Argument('<shell>', 'which').choices(SHELLS))
@@ -33,27 +34,22 @@ test('bash completes commands, options, values of an argument, and otherwise fil
   expect(offered('muster', 'members', 'x')).toBe('')
 })
 
-test('the shell also completes demo, prove and sim, which parse their options themselves', () => {
-  const words = (...typed: string[]) =>
-    offeredBy(completionScript('bash', muster(), LAB_OPTIONS), ...typed).split(' ')
-  for (const [name, { options, help }] of Object.entries(LAB_OPTIONS)) {
-    const flags = Object.keys(options).map(flag => `--${flag}`)
-    expect(words('muster', name, '--').toSorted()).toEqual(flags.toSorted())
-    for (const flag of flags.filter(one => one !== '--help'))
-      expect(help).toMatch(new RegExp(`^ +(-o, )?${flag} `, 'm'))
-  }
-  expect(words('muster', 'prove', 'c')).toEqual(['churn', 'crash'])
-  expect(words('muster', 'sim', 'l')).toEqual(['lifeguard'])
-  const fish = completionScript('fish', muster(), LAB_OPTIONS)
-  expect(fish).toContain(
-    "__fish_seen_subcommand_from demo' -l seconds -r -d 'length of the check, 35 to 3600 (default 60)'",
+test('the shell also completes the options and scenarios of demo and prove', () => {
+  const script = completionScript('bash', whole)
+  expect(offeredBy(script, 'muster', 'demo', '--')).toBe(
+    '--check --template --engine --seconds --rate --output --help',
+  )
+  expect(offeredBy(script, 'muster', 'prove', '--ws')).toBe('--ws-path --ws-life')
+  expect(offeredBy(script, 'muster', 'prove', 'c')).toBe('churn crash')
+  expect(completionScript('fish', whole)).toContain(
+    "__fish_seen_subcommand_from demo' -l seconds -r -d 'length of the check, 35 to 3600 (default: 60)'",
   )
 })
 
 test('zsh gets a function that completes all commands, with descriptions', () => {
   const script = completionScript('zsh', program())
   expect(script).toMatch(/^#compdef muster\n/)
-  expect(script).toContain("'members:list the cluster'\\''s members'")
+  expect(script).toContain("'members:list the ring'\\''s members'")
   expect(script).toContain(
     "members) flags=('-o:text or json' '--output:text or json' '--watch:stay' '--help:print help')",
   )
@@ -62,7 +58,7 @@ test('zsh gets a function that completes all commands, with descriptions', () =>
 test('fish gets one line for each command, option and value', () => {
   const lines = completionScript('fish', program()).split('\n')
   expect(lines).toContain(
-    "complete -c muster -f -n __fish_use_subcommand -a members -d 'list the cluster\\'s members'",
+    "complete -c muster -f -n __fish_use_subcommand -a members -d 'list the ring\\'s members'",
   )
   expect(lines).toContain(
     "complete -c muster -n '__fish_seen_subcommand_from members' -s o -l output -r -d 'text or json'",

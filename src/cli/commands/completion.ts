@@ -1,12 +1,30 @@
 import type { Command } from 'commander'
+import { toChoice } from '../options/to-choice.ts'
+import type { CommandSpec } from '../options/command-spec.ts'
+import { print } from '../output/output.ts'
+
+export const SHELLS = ['bash', 'zsh', 'fish'] as const
+type Shell = (typeof SHELLS)[number]
+
+/** @param wholeProgram loads all commands with their options */
+export function completionCommand(wholeProgram: () => Promise<Command>): CommandSpec {
+  return {
+    options: [],
+    choices: SHELLS,
+    examples: ['source <(muster completion bash)'],
+    connection: 'none',
+    printsJson: false,
+    async run(_options, [name = '']) {
+      print(completionScript(toChoice('the shell', name, SHELLS), await wholeProgram()).trimEnd())
+    },
+  }
+}
 
 interface CommandInfo {
   readonly name: string
   readonly description: string
   /** Possible values of the first argument. Empty if any text is allowed. */
   readonly choices: readonly string[]
-  /** True if the first argument can also be a file. */
-  readonly takesFile: boolean
   readonly options: readonly {
     readonly flags: readonly string[]
     readonly description: string
@@ -14,62 +32,26 @@ interface CommandInfo {
   }[]
 }
 
-/** The options of a command in `lab/`, which parses them without Commander. */
-export interface LabOptions extends Pick<CommandInfo, 'choices' | 'takesFile'> {
-  /** The help text, with one line for each option. */
-  readonly help: string
-  /** The argument `options` of `parseArgs` in `node:util`. */
-  readonly options: Readonly<
-    Record<string, { readonly type: 'string' | 'boolean'; readonly short?: string }>
-  >
-}
-
-export const SHELLS = ['bash', 'zsh', 'fish'] as const
-export type Shell = (typeof SHELLS)[number]
-
-/**
- * Makes a script that completes commands, options and file names.
- * @param labOptions the options of the commands in `lab/`, by command
- */
-export function completionScript(
-  shell: Shell,
-  program: Command,
-  labOptions: Readonly<Record<string, LabOptions>> = {},
-): string {
-  const commands = program.commands.map(command => infoOf(command, labOptions[command.name()]))
+/** Makes a script that completes commands, options and file names. */
+export function completionScript(shell: Shell, program: Command): string {
+  const commands = program.commands.map(infoOf)
   if (shell === 'bash') return bashScript(program.name(), commands)
   return shell === 'zsh' ? zshScript(program.name(), commands) : fishScript(program.name(), commands)
 }
 
-function infoOf(command: Command, labOptions: LabOptions | undefined): CommandInfo {
-  const info = { name: command.name(), description: command.description() }
-  if (labOptions !== undefined) {
-    const { choices, takesFile } = labOptions
-    return { ...info, choices, takesFile, options: optionsWithHelp(labOptions) }
-  }
+function infoOf(command: Command): CommandInfo {
   return {
-    ...info,
+    name: command.name(),
+    description: command.description(),
     choices: command.registeredArguments[0]?.argChoices ?? [],
-    takesFile: false,
-    options: command.options.map(option => ({
-      flags: [option.short, option.long].filter(flag => flag !== undefined),
-      description: option.description,
-      takesValue: option.required || option.optional,
-    })),
+    options: command.options
+      .filter(({ hidden }) => !hidden)
+      .map(option => ({
+        flags: [option.short, option.long].filter(flag => flag !== undefined),
+        description: option.description,
+        takesValue: option.required || option.optional,
+      })),
   }
-}
-
-/** Takes the description of each option from the help text. */
-function optionsWithHelp({ help, options }: LabOptions): CommandInfo['options'] {
-  const entries = Object.entries(options).filter(([name]) => name !== 'help')
-  return entries.map(([name, { type, short }]) => {
-    const lineInHelp = new RegExp(`^ +(?:-\\w, )?--${name}(?: \\S+)? {2,}(.*)$`, 'm')
-    return {
-      flags: [...(short === undefined ? [] : [`-${short}`]), `--${name}`],
-      description: lineInHelp.exec(help)?.[1] ?? '',
-      takesValue: type === 'string',
-    }
-  })
 }
 
 function bashScript(name: string, commands: readonly CommandInfo[]): string {
@@ -126,10 +108,9 @@ function fishScript(name: string, commands: readonly CommandInfo[]): string {
   const lines = commands.flatMap(command => {
     const complete = `complete -c ${name}`
     const afterCommand = `-n '__fish_seen_subcommand_from ${command.name}'`
-    const noFiles = command.takesFile ? '' : ' -f'
     return [
       `${complete} -f -n __fish_use_subcommand -a ${command.name} -d ${fishQuoted(command.description)}`,
-      ...command.choices.map(choice => `${complete}${noFiles} ${afterCommand} -a ${choice}`),
+      ...command.choices.map(choice => `${complete} -f ${afterCommand} -a ${choice}`),
       ...command.options.map(({ flags, description, takesValue }) => {
         const names = flags.map(flag =>
           flag.startsWith('--') ? `-l ${flag.slice(2)}` : `-s ${flag.slice(1)}`,

@@ -6,6 +6,19 @@ import { formatOf, print, printJson, printMessage, report } from '../output/outp
 import { formatTable, printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { userName } from '../options/user-name.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--view', 'a link for a screen that may only read, for 30 days'),
+    option('--metrics', 'a lasting key for Prometheus, with the lines for prometheus.yml'),
+    option('--list', 'list the keys of this host'),
+    option('--revoke <WHICH>', 'end the key with this id, the keys of this user, or all'),
+  ],
+  examples: ['muster dashboard', 'muster dashboard --revoke anna'],
+  connection: 'api',
+  run: runDashboard,
+}
 
 export interface DashboardOptions extends ApiOptions {
   readonly view?: boolean
@@ -17,7 +30,7 @@ export interface DashboardOptions extends ApiOptions {
 /** A user who is not root cannot open a port below 1024 for a tunnel. */
 const TUNNEL_PORT = 7375
 
-export async function runDashboard(options: DashboardOptions): Promise<void> {
+async function runDashboard(options: DashboardOptions): Promise<void> {
   const { view, metrics, list, revoke } = options
   if ([view, metrics, list, revoke].filter(given => given !== undefined).length > 1)
     throw new UsageError('give only one of --view, --metrics, --list and --revoke')

@@ -3,12 +3,20 @@ import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
 import { printableLines, withoutQuoted } from '../output/table.ts'
+import type { CommandSpec } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [],
+  examples: ['muster doctor'],
+  connection: 'api',
+  run: runDoctor,
+}
 
 /**
  * Prints the findings of `muster why` without the evidence. The exit status is 1 if one of
  * them is a warning.
  */
-export async function runDoctor(options: ApiOptions): Promise<void> {
+async function runDoctor(options: ApiOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
   const { findings, details } = findingsIn(await apiRequest(socketOf(options), 'GET /v1/why'))
   if (isJson) printJson({ findings, details })

@@ -14,6 +14,25 @@ import { formatOf, interruptSignal, print, printJson, report, printMessage } fro
 import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { userName } from '../options/user-name.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--pool <NAME>', 'only in this pool'),
+    option('--list', 'list all drains; the same as muster drain without a server'),
+    option('--undo', 'send traffic to the server again, on every balancer'),
+    option('--timeout <DURATION>', 'how long to wait (default: 30s); the server stays drained'),
+    option('--no-wait', 'do not wait'),
+    option('--reason <TEXT>', 'the reason, for the journal and for --list'),
+    option('--force', 'drain even if too few servers are left; needs --reason'),
+  ],
+  notes:
+    'Exit status 0: no request is open. 1: somebody has undone the drain. ' +
+    '4: refused, because too few servers would remain. 5: timed out.',
+  examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],
+  connection: 'api',
+  run: (options, [server]) => runDrain(options as DrainOptions, server),
+}
 
 export interface DrainOptions extends ApiOptions {
   readonly pool?: string

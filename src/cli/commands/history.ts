@@ -2,12 +2,27 @@ import { apiRequest, columnsOf, headlineOf, HISTORY_KINDS } from '../../api/inde
 import type { HistoryPools, HistoryRecord, RequestOf } from '../../api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatTime, parseTime } from '../options/history-time.ts'
+import { TIME_EXAMPLES, formatTime, parseTime } from '../options/history-time.ts'
 import { zoneOf } from '../output/local-time.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable, printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { toInteger } from '../options/to-integer.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--at <TIME>', `show the pools at this time: ${TIME_EXAMPLES}`),
+    option('--since <TIME>', 'only records since this time'),
+    option('--until <TIME>', 'only records until this time'),
+    option('--kind <KINDS>', 'only some of member,service,receipt,command,guard,check,agent,harm'),
+    option('-n, --number <COUNT>', 'only the newest records (default: 50, or 10000 with --since)'),
+  ],
+  notes: 'With a name, only records about this member, server, pool, service or address.',
+  examples: ['muster history --at 12:03:07', 'muster history web-2 --since 10m'],
+  connection: 'api',
+  run: (options, [name]) => runHistory(name, options),
+}
 
 type HistoryRequest = RequestOf<'GET /v1/history'>
 
@@ -28,7 +43,7 @@ const PAGE_RECORDS = 1000
  * Prints records of the journal, the newest last. With `--at`, prints the pools at that time.
  * @param subject a name or an address; default: all
  */
-export async function runHistory(subject: string | undefined, options: HistoryOptions): Promise<void> {
+async function runHistory(subject: string | undefined, options: HistoryOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
   const nowMs = Date.now()
   const filter = subject === undefined ? {} : { what: subject }

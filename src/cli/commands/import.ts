@@ -9,11 +9,32 @@ import { addToMusterYaml, type Imported, ImportError, importFile } from '../../i
 import { ownIps } from '../init/host.ts'
 import { nextCommand } from '../init/next-command.ts'
 import { DEFAULTS } from '../init/options.ts'
-import { givenKeys, type KeyOptions } from '../options/key-input.ts'
+import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
 import { newKey } from '../serf/keygen.ts'
 import { unitState } from '../host/systemd.ts'
 import { printableLines } from '../output/table.ts'
+import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('-d, --dir <DIR>', 'where to write (default: /etc/muster as root, else here)'),
+    listOption('--join <ADDRESS>', 'a host that runs Muster already'),
+    ...KEY_OPTIONS,
+    option('--pool <NAME>', 'the pool of the balancers that gets the services with a port'),
+    option('--dry-run', 'print the new files, and write nothing'),
+    option('--force', 'replace what is already there; the old files are kept as FILE.old'),
+  ],
+  notes:
+    'Writes muster.yaml, and for a haproxy.cfg the template haproxy.cfg.hbs. ' +
+    'Settings that muster.yaml already has stay.',
+  examples: [
+    'muster import /etc/haproxy/haproxy.cfg',
+    'muster import /etc/systemd/system/shop.service --join 10.0.0.1 --key-file ring.key --pool web',
+  ],
+  connection: 'none',
+  run: (options, files) => runImport(files, options),
+}
 
 export interface ImportOptions extends OutputOptions, KeyOptions {
   readonly dir?: string

@@ -13,12 +13,57 @@ import { DEFAULTS, type InitOptions } from '../init/options.ts'
 import type { Setup } from '../init/plan.ts'
 import { READY_OPTIONS } from '../init/sentences.ts'
 import { waitForStart } from '../init/start.ts'
-import { givenKeys, type KeyOptions } from '../options/key-input.ts'
+import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
 import { waitAndReport } from './restart.ts'
 import { startUnit } from '../host/systemd.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { UsageError } from '../output/usage-error.ts'
+import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--balancer', 'this host takes the requests, and sends them to the applications'),
+    listOption(
+      '--domain <NAME>',
+      "the balancer gets a certificate for this name from Let's Encrypt, and serves HTTPS",
+    ),
+    option('--run <COMMAND>', 'the command that starts the application'),
+    option('--dir <DIR>', 'the directory of the application (default: the current one)'),
+    option(
+      '--port <PORT>',
+      'the port of the application (default: 3000); auto: it reads the variable PORT',
+    ),
+    option('--pool <NAME>', 'the pool of the balancers that gets this server (default: web)'),
+    option(
+      '--ready <PATH>',
+      'a page that answers 200 when the application works (default: /); tcp: the port is enough',
+    ),
+    option(
+      '--ready-host <NAME>',
+      'the Host header for that page (default: the first --domain, else the address)',
+    ),
+    option('--ready-timeout <TIME>', 'the time that the application needs to start (default: 60s)'),
+    option('--user <USER>', 'the user that runs the application (default: the owner of its directory)'),
+    listOption('--join <ADDRESS>', 'a host that runs Muster already'),
+    ...KEY_OPTIONS,
+    option('--name <NAME>', "this host's name in the ring (default: the host's name)"),
+    option('--bind <ADDRESS>', "this host's address for the other hosts"),
+    option('--listen <ADDRESS>', 'where the balancer takes requests (default: :80)'),
+    option(
+      '--protocol <NAME>',
+      'h2: the balancer speaks HTTP/2 to the applications, as gRPC needs (default: h1)',
+    ),
+    option('--force', 'begin anew, although this host has a configuration'),
+  ],
+  notes: 'Without --balancer and --run, it asks. At the end it prints the commands for the next hosts.',
+  examples: [
+    'muster init --balancer --domain example.org',
+    "muster init --run 'node app.js' --dir /srv/app --join 10.0.0.1 --key-file ring.key",
+  ],
+  connection: 'none',
+  run: runInit,
+}
 
 /** The options as they were typed. */
 type TypedOptions = OutputOptions &
@@ -26,7 +71,7 @@ type TypedOptions = OutputOptions &
   Partial<Omit<InitOptions, 'port'>> & { readonly port?: string }
 
 /** Writes the configuration, starts the agent, and prints the commands for the next hosts. */
-export async function runInit(typed: TypedOptions): Promise<void> {
+async function runInit(typed: TypedOptions): Promise<void> {
   if (process.getuid?.() !== 0)
     throw new UsageError('muster init writes /etc/muster and starts a service: run it with sudo')
   await assertIsNewHost(typed.force === true)

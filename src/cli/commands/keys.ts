@@ -7,6 +7,23 @@ import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { newKey } from '../serf/keygen.ts'
 import { formatTable, printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--list', 'list the keys, and how many nodes have each of them'),
+    option('--rotate', 'give all nodes a new key, which they save, and remove the old ones'),
+    option('--install <KEY>', 'add a key on every node'),
+    option('--use <KEY>', 'encrypt with this key, which all nodes must already have'),
+    option('--remove <KEY>', 'remove a key that is no longer used to encrypt'),
+  ],
+  notes:
+    'With - for KEY, the key comes from the standard input, where other users cannot see it. ' +
+    '--rotate does not lock out a thief, who would get the new key, too: see docs/keys.md.',
+  examples: ['muster keys --rotate', 'muster keys --install - <new.key'],
+  connection: 'rpc',
+  run: runKeys,
+}
 
 interface KeysOptions extends RpcOptions {
   readonly list?: boolean
@@ -33,7 +50,7 @@ type Operation = keyof typeof RESULT_TEXTS
  * Lists or changes the encryption keys of all nodes. If some nodes fail, prints their errors,
  * and the exit status is 1.
  */
-export async function runKeys(options: KeysOptions): Promise<void> {
+async function runKeys(options: KeysOptions): Promise<void> {
   const operation = operationFrom(options)
   const format = formatOf(options)
   const given = operation === 'list' || operation === 'rotate' ? undefined : options[operation]

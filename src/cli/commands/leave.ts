@@ -3,6 +3,18 @@ import type { RpcClient } from '../../serf/index.ts'
 import { type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { report } from '../output/output.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--force', 'leave even if too few servers remain; needs --reason'),
+    option('--reason <TEXT>', 'the reason, for the journal'),
+  ],
+  notes: 'Exit status 4: the agent stays, because a pool would have too few servers or no balancer.',
+  examples: ['muster leave --force --reason "the rack is moved"'],
+  connection: 'rpc',
+  run: runLeave,
+}
 
 interface LeaveOptions extends RpcOptions {
   readonly force?: boolean
@@ -10,7 +22,7 @@ interface LeaveOptions extends RpcOptions {
 }
 
 /** Makes the agent drain its services, leave the cluster and end. Waits until it has ended. */
-export async function runLeave(options: LeaveOptions): Promise<void> {
+async function runLeave(options: LeaveOptions): Promise<void> {
   const params = reasonParams(options)
   await withRpc(options, async client => {
     await checkLeave(client, socketOf(options), params)

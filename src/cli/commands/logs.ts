@@ -2,13 +2,32 @@ import { AgentUnreachableError, apiRequest, NotFoundError, RefusedError } from '
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
-import { parseTime } from '../options/history-time.ts'
+import { TIME_EXAMPLES, parseTime } from '../options/history-time.ts'
 import { aliveNodes, LogFollower } from '../client/log-follower.ts'
 import { LogPrinter, textFormat } from '../client/log-printer.ts'
 import { type HostLine, linesByTime, LogSource } from '../client/log-source.ts'
 import { formatOf, interruptSignal, printMessage } from '../output/output.ts'
 import { printable, printableLines } from '../output/table.ts'
 import { toInteger } from '../options/to-integer.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('-f, --follow', 'continue with new lines until Ctrl-C'),
+    option('--since <TIME>', `only lines since this time: ${TIME_EXAMPLES}`),
+    option(
+      '-n, --number <COUNT>',
+      'only the newest lines (default: all; without --since, 100 on a terminal and with -f)',
+    ),
+    option('--everywhere', 'the lines of all hosts, by time, with the name of the host'),
+  ],
+  notes:
+    'Without a service, shows all services of this host. ' +
+    'On a balancer, the service `access` is its access log: one line for each HTTP request.',
+  examples: ['muster logs web -f', 'muster logs web --everywhere --since 10m', 'muster logs access'],
+  connection: 'api',
+  run: (options, [service]) => runLogs(service, options),
+}
 
 export interface LogsOptions extends ApiOptions {
   readonly follow?: boolean

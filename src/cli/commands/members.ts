@@ -1,7 +1,23 @@
 import { membersJson, membersText } from './members-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
-import { type RpcOptions, withRpc } from '../client/rpc.ts'
+import { FORMAT_OPTION, type RpcOptions, withRpc } from '../client/rpc.ts'
 import { tagsFrom } from '../options/tag-options.ts'
+import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--name <RE>', 'only members whose name matches this regular expression'),
+    option('--status <RE>', 'only members with a matching status: alive, leaving, left, failed'),
+    option('--role <RE>', 'deprecated: use --tag role=RE'),
+    listOption('--tag <KEY=RE>', 'only members whose tag KEY matches'),
+    option('--detailed', 'also show protocol versions'),
+    option('--watch', 'continue until Ctrl-C, and show each change'),
+    FORMAT_OPTION,
+  ],
+  examples: ['muster members --status alive --tag role=backend -o json'],
+  connection: 'rpc',
+  run: runMembers,
+}
 
 interface MembersOptions extends RpcOptions {
   readonly name?: string

@@ -3,6 +3,18 @@ import type { RpcEventRecord, SerfMember } from '../../serf/index.ts'
 import { formatOf, interruptSignal, print, printJson } from '../output/output.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { printable, printableLines } from '../output/table.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--log-level <LEVEL>', 'trace, debug, info, warn or err (default: info)'),
+    // Each event has a number, its index. This option reads events from the HTTP API.
+    option('--since <INDEX>', 'only events after an index, 0 (all) or "now" (new ones)'),
+  ],
+  examples: ['muster monitor --since 1763714087123000'],
+  connection: 'rpc',
+  run: runMonitor,
+}
 
 interface MonitorOptions extends RpcOptions {
   readonly logLevel?: string
@@ -13,7 +25,7 @@ interface MonitorOptions extends RpcOptions {
  * Prints the last lines of the agent's log, and then new lines and events until Ctrl-C. With
  * `--since`, prints only events: all after the given index, and then new ones.
  */
-export async function runMonitor(options: MonitorOptions): Promise<void> {
+async function runMonitor(options: MonitorOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
   const signal = interruptSignal()
   if (options.since !== undefined)

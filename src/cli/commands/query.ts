@@ -2,11 +2,26 @@ import { parseDuration } from '../../base/index.ts'
 import type { QueryAnswer } from '../../serf/index.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
-import { type RpcOptions, withRpc } from '../client/rpc.ts'
+import { FORMAT_OPTION, type RpcOptions, withRpc } from '../client/rpc.ts'
 import { printableLines } from '../output/table.ts'
 import { tagsFrom } from '../options/tag-options.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { toInteger } from '../options/to-integer.ts'
+import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    listOption('--node <NAME>', 'a node to ask (default: all)'),
+    listOption('--tag <KEY=RE>', 'only nodes whose tag matches'),
+    option('--timeout <DURATION>', 'how long to wait (default: 3.2s, longer with 10 members or more)'),
+    option('--no-ack', 'do not ask for acks'),
+    option('--relay-factor <N>', 'also send answers through N other members, 0 to 255 (default: 0)'),
+    FORMAT_OPTION,
+  ],
+  examples: ['muster query --timeout 2s --tag role=backend load -o json'],
+  connection: 'rpc',
+  run: (options, [name = '', payload]) => runQuery(options, name, payload),
+}
 
 interface QueryOptions extends RpcOptions {
   readonly node?: readonly string[]
@@ -20,7 +35,7 @@ interface QueryOptions extends RpcOptions {
  * Sends a query to the cluster, and prints the answers until the query times out. After
  * Ctrl-C, the exit status is 1.
  */
-export async function runQuery(options: QueryOptions, name: string, payload = ''): Promise<void> {
+async function runQuery(options: QueryOptions, name: string, payload = ''): Promise<void> {
   const format = formatOf(options)
   const params = { name, payload: Buffer.from(payload), ...paramsFrom(options) }
   const signal = interruptSignal()

@@ -2,6 +2,14 @@ import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { printable } from '../output/table.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [option('--verbose', 'also name the members that answer')],
+  examples: ['muster reachability --verbose'],
+  connection: 'rpc',
+  run: runReachability,
+}
 
 interface ReachabilityOptions extends RpcOptions {
   readonly verbose?: boolean
@@ -25,7 +33,7 @@ interface Reachability {
  * Asks all alive members for an ack. The exit status is 1 if acks are missing or unexpected,
  * or after Ctrl-C.
  */
-export async function runReachability(options: ReachabilityOptions): Promise<void> {
+async function runReachability(options: ReachabilityOptions): Promise<void> {
   const signal = interruptSignal()
   const result = await withRpc(options, async client => {
     const members = await client.members()

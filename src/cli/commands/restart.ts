@@ -11,6 +11,27 @@ import { printable, printableLines } from '../output/table.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { userName } from '../options/user-name.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--on <HOST>', 'on another host of the ring'),
+    option('--everywhere', 'on all hosts that run the service, one after the other'),
+    option('--at-once <COUNT>', 'with --everywhere: this many hosts at a time, after the first'),
+    option('--release', "first run the service's command release, as --everywhere does"),
+    option('--no-release', 'with --everywhere: do not run it, for example to go back'),
+    option('--stop', 'stop a running --everywhere: the current host finishes, and no other begins'),
+    option('--no-wait', 'do not wait'),
+  ],
+  notes:
+    'Open requests finish first. The last server of a pool waits until another one is back; to restart it ' +
+    'anyway, run the command again.\n\n' +
+    'With --everywhere, the first host that does not get ready ends the restart, and the others keep ' +
+    'the old version.\n\nExit status 0: all are ready. 1: one is not.',
+  examples: ['muster restart web', 'muster restart web --on web-2', 'muster restart web --everywhere'],
+  connection: 'api',
+  run: (options, [service = '']) => runRestart(options as RestartOptions, service),
+}
 
 export interface RestartOptions extends ApiOptions {
   readonly on?: string

@@ -2,13 +2,21 @@ import { MusterError } from '../../base/index.ts'
 import { type Coordinate, distanceS, type RpcClient } from '../../serf/index.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
+import type { CommandSpec } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [],
+  examples: ['muster rtt web-1 web-2'],
+  connection: 'rpc',
+  run: (options, args) => runRtt(options, args),
+}
 
 /** Thrown if a member is unknown, or has not measured any round trip yet. */
 class NoCoordinateError extends MusterError {
   readonly code = 'CLI_NO_COORDINATE'
 }
 
-export async function runRtt(options: RpcOptions, names: readonly string[]): Promise<void> {
+async function runRtt(options: RpcOptions, names: readonly string[]): Promise<void> {
   await withRpc(options, async client => {
     const from = names[0] ?? ''
     const to = names[1] ?? (await client.stats())['agent']?.['name'] ?? ''

@@ -10,11 +10,19 @@ import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable, printable, printableLines, withoutQuoted } from '../output/table.ts'
+import type { CommandSpec } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [],
+  examples: ['muster status -o json'],
+  connection: 'api',
+  run: runStatus,
+}
 
 /** The time limit for the answer of the balancers. */
 const DRAINS_MS_MAX = 3_000
 
-export async function runStatus(options: ApiOptions): Promise<void> {
+async function runStatus(options: ApiOptions): Promise<void> {
   const format = formatOf(options)
   const socket = socketOf(options)
   const status = await apiRequest(socket, 'GET /v1/status')

@@ -3,6 +3,14 @@ import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { sortedEntries } from '../serf/go-text.ts'
 import { printable } from '../output/table.ts'
 import { tagsFrom } from '../options/tag-options.ts'
+import { type CommandSpec, listOption } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [listOption('--set <KEY=VALUE>', 'set a tag'), listOption('--delete <KEY>', 'remove a tag')],
+  examples: ['muster tags --set release=42 --delete canary'],
+  connection: 'rpc',
+  run: runTags,
+}
 
 interface TagsOptions extends RpcOptions {
   readonly set?: readonly string[]
@@ -10,7 +18,7 @@ interface TagsOptions extends RpcOptions {
 }
 
 /** Changes the agent's tags, or prints them if no option is given. */
-export async function runTags(options: TagsOptions): Promise<void> {
+async function runTags(options: TagsOptions): Promise<void> {
   const changed = tagsFrom(options.set ?? [])
   const removed = options.delete ?? []
   const hasChanges = options.set !== undefined || options.delete !== undefined

@@ -1,6 +1,18 @@
 import { loadConfig } from '../../config/index.ts'
 import { formatOf, type OutputOptions, print, printJson } from '../output/output.ts'
 import { UsageError } from '../output/usage-error.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--data', 'print the values that templates can use, in this configuration'),
+    option('-f, --config-file <FILE>', 'with --data: the configuration (default: as muster agent)'),
+  ],
+  notes: 'The name is slots (default) or named. Needs no running agent.',
+  examples: ['muster template > haproxy.hbs', 'muster template --data -f muster.yaml'],
+  connection: 'none',
+  run: (options, [name]) => runTemplate(options, name),
+}
 
 export interface TemplateOptions extends OutputOptions {
   readonly data?: boolean

@@ -4,6 +4,15 @@ import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { balancersAmong } from '../client/deploy-reporter.ts'
 import { formatOf, interruptSignal, print, printJson, usesColour } from '../output/output.ts'
 import { lineText, type Size, silenceLines, reportLines, sourceText } from '../output/top-text.ts'
+import type { CommandSpec } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [],
+  notes: 'q or Ctrl-C ends it. Without a terminal, it prints once.',
+  examples: ['muster top'],
+  connection: 'api',
+  run: runTop,
+}
 
 const POLL_MS = 1_000
 /** A frozen agent must not leave old figures on the screen for long. */
@@ -16,7 +25,7 @@ const LEAVE = '\u001b[?7h\u001b[?25h\u001b[?1049l'
 const CTRL_C = '\u0003'
 
 /** Shows the figures of the dashboard until q or Ctrl-C. Without a terminal, prints them once. */
-export async function runTop(options: ApiOptions): Promise<void> {
+async function runTop(options: ApiOptions): Promise<void> {
   const socket = socketOf(options)
   const moment = await askForReport(socket)
   if (formatOf(options) === 'json') return printJson(moment)

@@ -6,13 +6,25 @@ import { EXIT } from '../output/exit.ts'
 import { historyTable } from './history.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable, printable } from '../output/table.ts'
+import type { CommandSpec } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [],
+  notes:
+    'The name is a member, server, service, pool or address. Without a name, says what is wrong.\n\n' +
+    'Exit status 0: all is well, or as an operator wanted it. ' +
+    '1: something is wrong, or the name is unknown.',
+  examples: ['muster why web-2', 'muster why 10.0.0.7:3000'],
+  connection: 'api',
+  run: (options, [name]) => runWhy(name, options),
+}
 
 /**
  * Prints the answer to `muster why`: one sentence, then the evidence. The exit status is 1 if
  * something is wrong.
  * @param what a name or an address; default: this node
  */
-export async function runWhy(what: string | undefined, options: ApiOptions): Promise<void> {
+async function runWhy(what: string | undefined, options: ApiOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
   const query = what === undefined ? {} : { what }
   const report = await apiRequest(socketOf(options), 'GET /v1/why', query)

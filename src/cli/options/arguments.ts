@@ -24,3 +24,8 @@ export function checkCommand(args: readonly string[], commands: readonly string[
   const hint = similar === undefined ? 'muster --help lists all commands' : `did you mean "${similar}"?`
   throw new UsageError(`unknown command "${name}"; ${hint}`)
 }
+
+/** Returns the name of the command that `args` run, or ask the help of. */
+export function commandNameIn(args: readonly string[]): string | undefined {
+  return args.find(text => text !== 'help' && !text.startsWith('-'))
+}

@@ -2,6 +2,9 @@ import { parseDuration } from '../../base/index.ts'
 import { localIso } from '../output/local-time.ts'
 import { UsageError } from '../output/usage-error.ts'
 
+/** The forms of a time, for the help. */
+export const TIME_EXAMPLES = '10m (ago), 12:03:07 (today), yesterday, 2026-11-21T12:03:07'
+
 const DAY_MS = 24 * 3_600_000
 const FORMATS =
   '12:03:07 (today), 2026-11-21T12:03:07 (or with a zone), yesterday or 10m (ten minutes ago)'

@@ -2,6 +2,16 @@ import { text } from 'node:stream/consumers'
 import { systemWorld } from '../../config/index.ts'
 import { messageOf } from '../../base/index.ts'
 import { UsageError } from '../output/usage-error.ts'
+import { option } from './command-spec.ts'
+
+/** The options that give the keys of the ring. */
+export const KEY_OPTIONS = [
+  option(
+    '--key-file <FILE>',
+    'has the ring key and, for a balancer, the balancer key; -: standard input',
+  ),
+  option('--key <KEY>', 'the ring key itself, which other users of this host can see in ps'),
+]
 
 export interface KeyOptions {
   readonly key?: string | undefined

@@ -1,15 +1,11 @@
-import { Command } from 'commander'
 import { expect, test } from 'vitest'
-import type { RpcEventRecord, SerfMember } from '../serf/index.ts'
-import { addCommand } from './add-command.ts'
-import { API_COMMANDS } from './api-commands.ts'
-import { errorText, EXIT, exitCodeOf } from './output/exit.ts'
-import { changeLine, changesBetween } from './commands/members-watch.ts'
-import { eventText } from './commands/monitor.ts'
-import { compareAcks, resultText } from './commands/reachability.ts'
-import { CLUSTER_COMMANDS } from './cluster-commands.ts'
-import { tagsFrom } from './options/tag-options.ts'
-import { UsageError } from './output/usage-error.ts'
+import type { RpcEventRecord, SerfMember } from '../../serf/index.ts'
+import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
+import { changeLine, changesBetween } from './members-watch.ts'
+import { eventText } from './monitor.ts'
+import { compareAcks, resultText } from './reachability.ts'
+import { tagsFrom } from '../options/tag-options.ts'
+import { UsageError } from '../output/usage-error.ts'
 
 function member(name: string, o: Partial<SerfMember> = {}): SerfMember {
   const versions = {
@@ -24,20 +20,6 @@ function member(name: string, o: Partial<SerfMember> = {}): SerfMember {
   const one = { name, addr, ip: '10.0.0.7', port: 7946, tags: {}, status: 'alive' as const }
   return { ...one, ...versions, statusLTime: 0, goneAtMs: 0, ...o }
 }
-
-test('every command that uses an agent has -o and an example', () => {
-  const muster = new Command('muster')
-  for (const command of [...CLUSTER_COMMANDS, ...API_COMMANDS]) addCommand(muster, command)
-  for (const command of muster.commands) {
-    expect([command.name(), command.options.some(({ long }) => long === '--output')]).toEqual([
-      command.name(),
-      true,
-    ])
-    let help = ''
-    command.configureOutput({ writeOut: text => void (help += text) }).outputHelp()
-    expect(help).toMatch(/Example:\n {2}\$ .*muster /)
-  }
-})
 
 test('`members --watch` names members that are new, changed or gone', () => {
   const before = [member('a'), member('b'), member('c'), member('d')]

@@ -1,0 +1,72 @@
+import { apiRequest } from '../../api/index.ts'
+import { waitForCertificates } from '../client/certificate-wait.ts'
+import { socketOf } from '../options/api-options.ts'
+import { type ChangeOptions, DIFF_OPTION, queryOf } from '../options/plan-options.ts'
+import { EXIT } from '../output/exit.ts'
+import { interruptSignal, printMessage } from '../output/output.ts'
+import { hasBalancer, printResult } from '../output/plan-text.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { printReleaseLeftOut, runRelease } from './release.ts'
+import { waitAndReport } from './restart.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+
+export const command: CommandSpec = {
+  options: [
+    DIFF_OPTION,
+    option('--dry-run', 'the same as muster plan'),
+    option('--plan <ID>', 'apply only if the plan still has this id'),
+    option('--reload', 'reload HAProxy even if nothing differs, for example after its upgrade'),
+    option('--release', 'first run the command release of each service that gets a new instance'),
+    option('--no-wait', 'do not wait until changed services are ready'),
+  ],
+  examples: ['muster plan', 'muster apply --plan 3f9c2a7d01be'],
+  connection: 'api',
+  run: runApply,
+}
+
+interface ApplyOptions extends ChangeOptions {
+  readonly plan?: string
+  readonly reload?: boolean
+  readonly release?: boolean
+  /** False with `--no-wait`. */
+  readonly wait?: boolean
+}
+
+/** Applies the changed files, and waits for new instances and for certificates. */
+export async function runApply(options: ApplyOptions): Promise<void> {
+  if (options.plan === '')
+    throw new UsageError(
+      '--plan: the id is empty; muster plan prints it. Without --plan, the current plan is applied',
+    )
+  const query = { ...queryOf(options), reload: options.reload, plan: options.plan }
+  if (options.release === true && options.dryRun !== true && !(await runReleases(options))) return
+  const result = await apiRequest(socketOf(options), 'POST /v1/apply', query)
+  await printResult(result, options)
+  const { newInstances = [], releases = [] } = result.plan
+  if (result.isApplied && options.release !== true)
+    for (const name of releases) printReleaseLeftOut(name)
+  if (!result.isApplied || options.wait === false) return
+  if (newInstances.length > 0) await waitAndReport({ ...options, output: 'text' }, newInstances)
+  if (!hasBalancer(result.plan)) return
+  const hasCertificates = await waitForCertificates(socketOf(options))
+  // A name that has failed earlier must not make each later change fail.
+  const isAboutNames = result.plan.settings.some(({ path }) => /^acme\.|\.tls(?:\.hosts|$)/.test(path))
+  if (isAboutNames && !hasCertificates) process.exitCode = EXIT.failed
+}
+
+/** Runs the command `release` of the services that the plan replaces. @returns false if one fails */
+async function runReleases(options: ApplyOptions): Promise<boolean> {
+  const socket = socketOf(options)
+  const { id, refusal, releases = [] } = await apiRequest(socket, 'GET /v1/plan')
+  // No migration must run for a plan that cannot be applied.
+  if (refusal !== undefined || (options.plan ?? id) !== id)
+    throw new UsageError(
+      'no release was run, because the plan is refused or out of date. To see it: muster plan',
+    )
+  if (releases.length === 0)
+    printMessage('no release runs: no service that has one gets a new instance')
+  const signal = interruptSignal()
+  for (const service of releases)
+    if (!(await runRelease({ socket, service }, signal, 'POST /v1/planned-release'))) return false
+  return true
+}

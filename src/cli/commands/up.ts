@@ -1,0 +1,3 @@
+import { agentCommand } from './agent.ts'
+
+export const command = agentCommand('muster up', 'muster.yaml')

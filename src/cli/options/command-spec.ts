@@ -1,0 +1,39 @@
+import { type Command, Option } from 'commander'
+
+/** The options and the code of a command. Its name and description are in `program.ts`. */
+export interface CommandSpec {
+  readonly options: readonly Option[]
+  /** The values of the first argument that a shell completes. */
+  readonly choices?: readonly string[]
+  /** Further help, for example about exit statuses. */
+  readonly notes?: string
+  readonly examples: readonly string[]
+  /** How the command connects to the agent, if at all. `rpc` is Serf's RPC. */
+  readonly connection: 'api' | 'rpc' | 'none'
+  /** False if the command has no `-o`. */
+  readonly printsJson?: false
+  /** Sets `process.exitCode`, or throws an error that `exit.ts` has a status for. */
+  readonly run: (options: object, args: readonly string[], parsed: Command) => Promise<void>
+}
+
+/** @param flags as Commander takes them, such as `-n, --number <COUNT>` */
+export function option(flags: string, description: string): Option {
+  return new Option(flags, description)
+}
+
+/** Makes an option that can be repeated. Its value is a list. */
+export function listOption(flags: string, description: string): Option {
+  return new Option(flags, `${description}; repeatable`).argParser(
+    (text: string, earlier: string[] | undefined) => [...(earlier ?? []), text],
+  )
+}
+
+/**
+ * Separates a command's own arguments from a program that it runs. Commander has them in one list.
+ * @returns `program`: the words after `--`, or undefined without `--`
+ */
+export function splitAtDashes({ args, parent }: Command) {
+  const typed = parent?.args ?? []
+  const program = typed.includes('--') ? typed.slice(typed.indexOf('--') + 1) : undefined
+  return { args: args.slice(0, args.length - (program?.length ?? 0)), program }
+}

@@ -1,0 +1,12 @@
+import { UsageError } from '../output/usage-error.ts'
+
+/**
+ * Checks a value that must be in a list.
+ * @param what names the value in the error, such as `--engine`
+ * @throws UsageError
+ */
+export function toChoice<T extends string>(what: string, text: string, choices: readonly T[]): T {
+  const found = choices.find(choice => choice === text)
+  if (found === undefined) throw new UsageError(`${what}: "${text}" is none of ${choices.join(', ')}`)
+  return found
+}

@@ -1,0 +1,121 @@
+/** The output of `plan`, `apply` and `rollback`. */
+import type { ApplyReport, PlanReport } from '../../api/index.ts'
+import { EXIT } from './exit.ts'
+import { formatOf, type OutputOptions, print, printJson, printMessage, usesColour } from './output.ts'
+import { formatTable, printable, printableLines } from './table.ts'
+
+/** The options that decide how a plan is printed. */
+export interface PlanTextOptions extends OutputOptions {
+  readonly diff?: boolean
+}
+
+/** Prints what would change, as text. */
+export async function printPlan(plan: PlanReport, { diff }: PlanTextOptions): Promise<void> {
+  print(planText(plan))
+  if (diff === true && plan.before !== plan.after) print(`\n${await diffText(plan)}`)
+}
+
+/** Prints what was changed, or the plan if nothing was applied. A refused plan gives exit status 2. */
+export async function printResult(result: ApplyReport, options: PlanTextOptions) {
+  const { plan, isApplied, receipt } = result
+  if (!isApplied && plan.refusal !== undefined) process.exitCode = EXIT.usage
+  if (formatOf(options) === 'json') return printJson(result)
+  if (!isApplied) return printPlan(plan, options)
+  if (plan.restart.length > 0) printMessage(restartText(plan.restart))
+  if (plan.services.length > 0)
+    printMessage(printable(`services of this host: ${plan.services.join('; ')}`))
+  if (receipt === undefined) {
+    if (hasBalancer(plan) && plan.settings.length > 0) print('applied; HAProxy needed no change')
+    else if (hasBalancer(plan)) print('HAProxy already had this configuration; nothing was changed')
+    else if (plan.services.length === 0) print('No service has changed')
+    return
+  }
+  const { id, method, reasons, commands, tookMs } = receipt
+  print(`applied ${APPLIED_TEXTS[method]} in ${Math.round(tookMs)} ms, receipt ${id}`)
+  for (const reason of reasons) print(`  because ${printable(reason)}`)
+  for (const command of commands) print(`  ${printable(command)}`)
+}
+
+const APPLIED_TEXTS = {
+  runtime: "over HAProxy's socket, without a reload",
+  reload: 'by a hitless reload',
+  file: "to HAProxy's file only",
+} as const
+
+function planText(plan: PlanReport): string {
+  const {
+    method,
+    reasons,
+    commands,
+    settings,
+    services,
+    restart,
+    refusal,
+    warning,
+    releases = [],
+  } = plan
+  const parts: string[] = []
+  if (refusal !== undefined) parts.push(refusalText(method, refusal))
+  else if (hasBalancer(plan)) parts.push(METHOD_TEXTS[method](plan.id))
+  else if (settings.length + services.length + restart.length === 0)
+    parts.push('this host already has this configuration')
+  if (warning !== undefined) parts.push(`warning: ${printable(warning)}`)
+  if (reasons.length > 0) parts.push(reasons.map(reason => `  because ${printable(reason)}`).join('\n'))
+  if (settings.length > 0) parts.push(`settings\n${indent(formatTable(settings.map(settingRow)))}`)
+  if (commands.length > 0)
+    parts.push(`commands for HAProxy's socket, in order\n${indent(commands.map(printable).join('\n'))}`)
+  if (services.length > 0)
+    parts.push(`services of this host\n${indent(services.map(printable).join('\n'))}`)
+  if (releases.length > 0)
+    parts.push(printable(`to run the release of ${releases.join(', ')} first: muster apply --release`))
+  if (restart.length > 0) parts.push(restartText(restart))
+  return parts.join('\n\n')
+}
+
+/** Without a balancer, a plan has no id. */
+export function hasBalancer({ id }: PlanReport): boolean {
+  return id !== ''
+}
+
+function restartText(settings: readonly string[]): string {
+  const how = 'systemctl restart muster, or muster handover and a new start'
+  return printable(`needs a restart of the agent (${how}): ${settings.join(', ')}`)
+}
+
+function refusalText(method: PlanReport['method'], error: string): string {
+  const consequence =
+    method === 'reload'
+      ? 'HAProxy would refuse its new file, and nothing would change'
+      : 'HAProxy refuses its present file, so that its next start or reload would fail'
+  return `${consequence}:\n${indent(printableLines(error))}`
+}
+
+const METHOD_TEXTS: Readonly<Record<PlanReport['method'], (id: string) => string>> = {
+  nothing: () => 'HAProxy already has this configuration',
+  runtime: id => `plan ${id}: without a reload, over HAProxy's socket`,
+  reload: id => `plan ${id}: a hitless reload`,
+  file: id => `plan ${id}: only HAProxy's file is written; the process already has these values`,
+}
+
+function settingRow({ path, from, to, where }: PlanReport['settings'][number]): string[] {
+  return [path, `${valueText(from)} → ${valueText(to)}`, where === undefined ? '' : `(${where})`]
+}
+
+function valueText(value: unknown): string {
+  return value === undefined ? 'default' : JSON.stringify(value)
+}
+
+function indent(text: string): string {
+  return text.replaceAll(/^/gm, '  ')
+}
+
+/** Formats the change of HAProxy's file like `diff -u`, with colours on a terminal. */
+async function diffText({ before, after }: PlanReport): Promise<string> {
+  const { createTwoFilesPatch } = await import('diff')
+  const patch = createTwoFilesPatch('haproxy.cfg', 'haproxy.cfg (planned)', before, after)
+  const text = printableLines(patch).replace(/^=+\n/, '').trimEnd() // `diff -u` prints no `===`
+  if (!usesColour()) return text
+  return text
+    .replaceAll(/^\+.*$/gm, line => `\u001b[32m${line}\u001b[0m`)
+    .replaceAll(/^-.*$/gm, line => `\u001b[31m${line}\u001b[0m`)
+}
