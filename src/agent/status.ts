@@ -1,7 +1,6 @@
 import {
   type AgentStatus,
   type BalancerReport,
-  isWarning,
   type ServerReport,
   type ServiceReport,
 } from '../api/index.ts'
@@ -26,15 +25,11 @@ interface StatusDeps {
 /** Answers `GET /v1/status`. */
 export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const { node, pid, serf, supervisor, balancing, sources } = deps
-  const { findings, missing } = await quickReport(sources)
+  const { findings, warnings, missing } = await quickReport(sources)
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
   // Only a real Serf agent (`engine: serf`) reports `none`, which is not counted.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
   const services = supervisor.services().map(one => serviceReport(one, sources.clock.wallMs()))
-  // `muster doctor` shows problems with labels and strangers, too, but does not fail because of them.
-  const isShown = (one: (typeof findings)[number]) =>
-    isWarning(one) || ['container-labels', 'stranger-packets'].includes(one.code)
-  const warnings = findings.filter(isShown).map(({ sentence }) => sentence)
   const certificates = sources.certificates().map(certificateReport)
   const balancer = balancing && {
     ...(await balancerReport(balancing, supervisor, missing)),

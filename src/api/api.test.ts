@@ -54,7 +54,13 @@ const HANDLERS: Partial<Handlers> = {
   'GET /v1/members': () => ({ members: [] }),
   'GET /v1/why': ({ what = 'lb' }) => {
     if (what === 'nobody') throw new NotFoundError('nobody knows "nobody"')
-    const verdict = { code: 'well', severity: 'ok', sentence: 'all is well', about: what } as const
+    const verdict = {
+      code: 'well',
+      severity: 'ok',
+      isWarning: false,
+      sentence: 'all is well',
+      about: what,
+    } as const
     return { node: 'lb', verdict, also: [], evidence: [], records: [], silent: [] }
   },
   'GET /v1/events': ({ since = 0, wait = 0 }) => ({ events: [], last: since + wait, missed: false }),

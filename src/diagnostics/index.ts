@@ -1,5 +1,11 @@
 /**
  * diagnostics: finds what is wrong, and whether users have noticed. It only reads; it changes nothing.
+ *
+ * Facts become findings, and findings and traffic become the verdict:
+ * - `findings/`: `rules.ts` finds codes in the facts. `diagnoses/` has one row for each code, with all its words.
+ * - `traffic/`: counts requests and failures on a balancer.
+ * - `why/`: collects the facts, also from other agents, and answers `muster why`, `doctor` and `status`.
+ * - `report/`: on a balancer, judges the harm to users, and keeps the report for the dashboard.
  */
 export { askForVerdict } from './report/other-balancers.ts'
 export { EarlyEndReader } from './traffic/early-ends.ts'

@@ -1,4 +1,4 @@
-/** Reasons, warnings and refusals as codes with fields. `table.ts` has each code's sentence. */
+/** Reasons, warnings and refusals as codes with fields. `sentences.ts` has each code's sentence. */
 import type { CertificateStatus } from '../acme/index.ts'
 import type { NotableVisitors, Problem } from '../haproxy/index.ts'
 import type { Reason } from '../pool/index.ts'

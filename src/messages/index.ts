@@ -1,5 +1,8 @@
 /**
  * messages: turns codes into sentences for people. No code ever reads a sentence.
+ * Each sentence is one printable line, even if the code is unknown, or a field is missing or hostile.
+ *
+ * To add a message: write its code and fields into `codes.ts`. The compiler then asks for its sentence in `sentences.ts`.
  */
 export {
   type AddressWarning,
@@ -16,14 +19,16 @@ export {
   toBalancerProblem,
   type Warning,
 } from './codes.ts'
-export { type CheckCode, CHECKS, type Code, FINDINGS, type Sentence } from './sentences.ts'
 export {
-  fillTemplate,
+  age,
+  count,
+  ifKnown,
   joinNames,
-  logWithSentences,
+  MISSING,
   quoteLine,
-  reasonFields,
+  say,
+  share,
   toOneLine,
-  toSentence,
-  valueAt,
-} from './to-sentence.ts'
+  utc,
+} from './text.ts'
+export { logWithSentences, reasonFields, toSentence } from './to-sentence.ts'

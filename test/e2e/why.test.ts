@@ -192,7 +192,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
       /^m7 (is|has been) out of .*: its member failed \d+ [sm] ago, .* checks fail: nothing listens on/,
     ),
   ).toBe(1)
-  expect(await says(lb, 'm8', /^m8 .*left the cluster on purpose \d+ [sm] ago/)).toBe(0)
+  expect(await says(lb, 'm8', /^m8 .*left the ring on purpose \d+ [sm] ago/)).toBe(0)
   expect(
     await says(
       lb,
@@ -292,7 +292,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm7',
-      /^m7 is not in the cluster any more; .* \d+ [sm] ago; to see it: muster history m7$/,
+      /^m7 is not in the ring any more; .* \d+ [sm] ago; to see it: muster history m7$/,
     ),
   ).toBe(1)
   expect(await why(lb, 'm77')).toMatchObject({
@@ -541,7 +541,7 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
   )
   expect(await says(alone, 'app', /^app gets no traffic: a1 has found no member to join$/)).toBe(1)
   await tier.serf('m1', 1, ['-profile', 'local'])
-  expect(await says(alone, 'app', /^app gets no traffic: no balancer is alive in the cluster$/)).toBe(1)
+  expect(await says(alone, 'app', /^app gets no traffic: no balancer is alive in the ring$/)).toBe(1)
   await tier.serf('m2', 2, tier.joinQuickly())
   const join1 = { cluster: { ...LOCAL, join: [tier.gossip(11)] } } // so a1 is sure to hear the second twin
   await tier.serf('twin', 3, tier.joinQuickly())

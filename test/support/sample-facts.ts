@@ -2,22 +2,15 @@
  * Facts about a cluster without problems, for tests. Server web-2 is in pool `web` of lb-1. Node
  * lb-1 gives the answer.
  */
-import type { DrainReport, HistoryRecord, WhySeverity } from '../../src/api/index.ts'
+import type { DrainReport, HistoryRecord } from '../../src/api/index.ts'
 import type {
   Facts,
   MemberFacts,
   ServerFacts,
   ServiceFacts,
 } from '../../src/diagnostics/findings/facts.ts'
-import {
-  CHECKS,
-  type Code,
-  DRIFTS,
-  FINDINGS,
-  GUARDS,
-  REASONS,
-  SETTINGS,
-} from '../../src/messages/sentences.ts'
+import { DIAGNOSES } from '../../src/diagnostics/findings/diagnoses/table.ts'
+import { DRIFTS, GUARDS, REASONS, SETTINGS } from '../../src/messages/sentences.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString()
@@ -122,17 +115,7 @@ export const DRAIN: DrainReport = {
 }
 
 /** Changes to `FACTS`. `searchTerm: undefined` asks about the node. */
-type Otherwise = { readonly [K in keyof Facts]?: Facts[K] | undefined }
-
-/**
- * A test case: changes to `FACTS`, and the first finding that is expected, with its sentence.
- */
-export type FoundCase = readonly [
-  code: Code,
-  severity: WhySeverity,
-  otherwise: Otherwise,
-  sentence: RegExp,
-]
+export type Otherwise = { readonly [K in keyof Facts]?: Facts[K] | undefined }
 
 export function withFacts(otherwise: Otherwise): Facts {
   return Object.fromEntries(
@@ -156,16 +139,17 @@ export const node = (more: Otherwise): Otherwise => ({ ...more, searchTerm: unde
 export const balancer = (more: object) => node({ balancer: { ...BALANCER, ...more } })
 export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more } })
 
-const TABLES: Record<string, unknown>[] = [FINDINGS, CHECKS, REASONS, GUARDS, SETTINGS, DRIFTS]
-
-/** Replaces every sentence of the table by a random word while `work` runs. */
+/** Replaces every sentence of the tables by a random word while `work` runs. */
 export async function withRandomSentences<T>(work: () => T | Promise<T>): Promise<T> {
-  const before = TABLES.map(table => ({ ...table }))
-  for (const table of TABLES)
-    for (const key of Object.keys(table)) table[key] = Math.random().toString(36).slice(2)
+  const tables: Record<string, unknown>[] = [REASONS, GUARDS, SETTINGS, DRIFTS]
+  const before = [...tables, DIAGNOSES].map(table => [table, { ...table }] as const)
+  const randomWord = () => Math.random().toString(36).slice(2)
+  for (const table of tables) for (const code of Object.keys(table)) table[code] = randomWord
+  for (const [code, row] of Object.entries(DIAGNOSES))
+    Object.assign(DIAGNOSES, { [code]: { ...row, sentence: randomWord } })
   try {
     return await work()
   } finally {
-    before.forEach((sentences, index) => Object.assign(TABLES[index] as object, sentences))
+    for (const [table, rows] of before) Object.assign(table, rows)
   }
 }

@@ -11,6 +11,9 @@ export const FindingReport = z
   .object({
     code: text.describe('Codes never change. docs/why.md lists them, and says what to do about each.'),
     severity: WhySeverity,
+    isWarning: z
+      .boolean()
+      .describe('True for problems, and for other findings that make `muster doctor` fail.'),
     sentence: text,
     about: text.describe('The name of the server, service, pool or node.'),
   })

@@ -3,9 +3,14 @@ import type { FindingReport } from '../../api/index.ts'
 import { findingsIn } from './doctor.ts'
 import { withoutQuoted } from '../output/table.ts'
 
-const found = (code: string, severity: FindingReport['severity']) => ({
+const found = (
+  code: string,
+  severity: FindingReport['severity'],
+  isWarning = severity === 'wrong',
+) => ({
   code,
   severity,
+  isWarning,
   sentence: `it is ${code}`,
   about: 'x',
 })
@@ -17,8 +22,8 @@ test('doctor finds nothing when all is well, even if a service has restarted', (
 })
 
 test('doctor prints the findings of muster why in the same order, with codes for programs', () => {
-  const [empty, back] = [found('pool-empty', 'wrong'), found('rolled-back', 'wished')]
-  const advice = found('missing-setting', 'ok')
+  const [empty, back] = [found('pool-empty', 'wrong'), found('rolled-back', 'wished', true)]
+  const advice = found('missing-setting', 'ok', true)
   const { findings, details } = findingsIn({
     verdict: empty,
     also: [back, found('drift', 'ok'), advice],

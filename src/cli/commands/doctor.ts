@@ -1,4 +1,4 @@
-import { apiRequest, isWarning, type WhyReport } from '../../api/index.ts'
+import { apiRequest, type WhyReport } from '../../api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
@@ -22,11 +22,11 @@ async function runDoctor(options: ApiOptions): Promise<void> {
   if (isJson) printJson({ findings, details })
   else
     print(withoutQuoted(findings).map(printableLines).join('\n') || 'The agent has found no problems')
-  if (details.some(isWarning)) process.exitCode = EXIT.failed
+  if (details.some(({ isWarning }) => isWarning)) process.exitCode = EXIT.failed
 }
 
 export function findingsIn({ verdict, also }: Pick<WhyReport, 'verdict' | 'also'>) {
   // The finding `missing-setting` is a warning, although its severity is `ok`.
-  const details = [verdict, ...also].filter(one => one.severity !== 'ok' || isWarning(one))
+  const details = [verdict, ...also].filter(({ severity, isWarning }) => severity !== 'ok' || isWarning)
   return { findings: details.map(({ sentence }) => sentence), details }
 }

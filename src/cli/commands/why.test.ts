@@ -7,12 +7,25 @@ const REPORT: WhyReport = {
   verdict: {
     code: 'check-status',
     severity: 'wrong',
+    isWarning: true,
     sentence: 'web-2 is out of pool web: GET / answered 500',
     about: 'web-2',
   },
   also: [
-    { code: 'silent', severity: 'wrong', sentence: 'its agent gives no answer', about: 'web-2' },
-    { code: 'rolled-back', severity: 'wished', sentence: 'lb-1 serves generation 1', about: 'lb-1' },
+    {
+      code: 'silent',
+      severity: 'wrong',
+      isWarning: true,
+      sentence: 'its agent gives no answer',
+      about: 'web-2',
+    },
+    {
+      code: 'rolled-back',
+      severity: 'wished',
+      isWarning: true,
+      sentence: 'lb-1 serves generation 1',
+      about: 'lb-1',
+    },
   ],
   evidence: [
     {

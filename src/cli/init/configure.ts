@@ -1,15 +1,14 @@
 import { existsSync, renameSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { loadConfig } from '../../config/index.ts'
-import { fillTemplate } from '../../messages/index.ts'
 import { AgentUnreachableError, apiRequest } from '../../api/index.ts'
 import { makeDirectory, MusterError, writeFileAtomic } from '../../base/index.ts'
 import { newKey } from '../serf/keygen.ts'
 import { observeHost } from './host.ts'
 import { musterYaml } from './muster-yaml.ts'
 import type { InitOptions } from './options.ts'
-import { type InitPlan, planInit, type Problem } from './plan.ts'
-import { NOTES, PROBLEMS } from './sentences.ts'
+import { type InitPlan, planInit } from './plan.ts'
+import { type Problem, sentenceFor } from './sentences.ts'
 
 /** This host cannot be set up as wished. Nothing was written. */
 export class InitRefusedError extends MusterError {
@@ -17,7 +16,7 @@ export class InitRefusedError extends MusterError {
   readonly problems: readonly Problem[]
 
   constructor(problems: readonly Problem[]) {
-    const sentences = problems.map(problem => sentenceFor(PROBLEMS, problem))
+    const sentences = problems.map(sentenceFor)
     super(['nothing was changed:', ...sentences].join(sentences.length > 1 ? '\n- ' : ' '))
     this.problems = problems
   }
@@ -56,18 +55,11 @@ export async function configureHost(
   await makeDirectory(dirname(path))
   if (existsSync(path)) renameSync(path, `${path}.old`)
   await writeFileAtomic(path, text, 0o600) // it has the keys
-  return { setup, notes: notes.map(note => sentenceFor(NOTES, note)) }
+  return { setup, notes: notes.map(sentenceFor) }
 }
 
 /** @throws ConfigError if a value is invalid, for example the key */
 function checkConfig(text: string): void {
   const files = [{ kind: 'file', path: `${CONFIG_FILE}.new` }] as const
   loadConfig({ files, textOf: () => text })
-}
-
-function sentenceFor<Code extends string>(
-  table: Readonly<Record<Code, string | readonly string[]>>,
-  finding: { readonly code: Code; readonly [field: string]: unknown },
-): string {
-  return fillTemplate(table[finding.code], field => finding[field])
 }

@@ -167,12 +167,12 @@ test('the command that keeps the settings of an application also joins its clust
   }
   const ring = { peer: '10.0.0.1', state: 'open', members: [] } as const
   const options = { ...DEFAULTS, run: 'node app.js', join: ['10.0.0.1'] }
-  const importOptions = (key?: string) =>
-    planInit({ ...options, key }, { ...host, app: undefined, ring }, () => '').problems[0]?.[
-      'importOptions'
-    ]
-  expect(importOptions('KEY')).toBe(' --join 10.0.0.1:7946 --key-file - --pool web')
-  expect(importOptions()).toBe(' --join 10.0.0.1:7946 --pool web')
+  const problemWith = (key?: string) =>
+    planInit({ ...options, key }, { ...host, app: undefined, ring }, () => '').problems[0]
+  expect(problemWith('KEY')).toMatchObject({
+    importOptions: ' --join 10.0.0.1:7946 --key-file - --pool web',
+  })
+  expect(problemWith()).toMatchObject({ importOptions: ' --join 10.0.0.1:7946 --pool web' })
 })
 
 test('a changed haproxy.cfg is found by the checksum of its package', async () => {

@@ -2,15 +2,7 @@
 import { formatAddress, isPrivate, parseHostPort } from '../../base/index.ts'
 import type { HostFacts } from './host.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
-import type { NOTES, PROBLEMS } from './sentences.ts'
-
-/** A code of a table in `sentences.ts`, with the fields of the sentence. */
-interface Finding<Code> {
-  readonly code: Code
-  readonly [field: string]: unknown
-}
-export type Problem = Finding<keyof typeof PROBLEMS>
-export type Note = Finding<keyof typeof NOTES>
+import type { Note, Problem } from './sentences.ts'
 
 export interface InitPlan {
   /** If there are any, nothing is written. */
@@ -74,8 +66,13 @@ function portProblems(setup: Setup, { ports }: HostFacts): Problem[] {
   const importOptions =
     join.length === 0 ? '' : ` --join ${join.join(' --join ')}${keyOption} --pool ${pool}`
   const keyInput = key === undefined || join.length === 0 ? '' : `echo ${key} | `
-  const problem = (code: Problem['code'], taken: number): Problem[] =>
-    ports.has(taken) ? [{ code, port: taken, keyInput, importOptions, ...ports.get(taken) }] : []
+  const problem = (
+    code: `${'site' | 'https' | 'app'}-port` | 'serf-runs',
+    taken: number,
+  ): Problem[] => {
+    const holder = ports.get(taken)
+    return holder === undefined ? [] : [{ code, port: taken, keyInput, importOptions, ...holder }]
+  }
   const isSerf = ports.get(GOSSIP_PORT)?.process.startsWith('serf ')
   return [
     ...(balancer ? problem('site-port', Number(/\d+$/.exec(listen)?.[0])) : []),
@@ -108,13 +105,13 @@ function programNotes({ app }: HostFacts): InitPlan['notes'] {
 
 function appProblems({ dir }: Setup, { app }: HostFacts): Problem[] {
   if (app?.problem === undefined) return []
-  return [{ code: app.problem, dir, ...app, package: PACKAGES[app.program] }]
+  return [{ code: app.problem, dir, ...app, debianPackage: PACKAGES[app.program] }]
 }
 
 function ringProblems(setup: Setup, host: HostFacts): Problem[] {
   const { bind, key, name } = setup
   if (bind === '') return [{ code: 'no-ip' }]
-  const { peer, state, members = [] } = host.ring ?? {}
+  const { peer = '', state, members = [] } = host.ring ?? {}
   if (state === 'silent' && key === undefined) return [{ code: 'needs-key', peer }]
   if (state === 'needs-key' || state === 'wrong-key') return [{ code: state, peer }]
   if (setup.domain.length > 0 && setup.balancerKey === undefined)

@@ -1,15 +1,18 @@
-/** Groups facts into cases. A finding and its sentence are about one case. */
+/** Groups facts into cases, and answers the questions about a case that rules and sentences share. */
 import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
-import { poolsIn } from '../../cluster/index.ts'
+import { unreadyPoolsIn, poolsIn } from '../../cluster/index.ts'
 import { type GuardReport, memberOf, toNamedServer } from '../../pool/index.ts'
-import type { Code, Warning } from '../../messages/index.ts'
+import type { Warning } from '../../messages/index.ts'
 import type { DrainFacts, Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
 
-export interface Finding {
-  readonly code: Code
-  readonly severity: WhySeverity
-  readonly about: Case
-}
+/** An event counts as recent for this long. */
+export const RECENT_MS = 10 * 60_000
+/** A server or member flaps from this many recent failures. */
+export const FLAPS_MIN = 3
+/** Most applications are ready within this time. */
+const START_MS = 10_000
+/** Kinds of records that prove that a member, server or service existed. */
+const EXISTENCE_RECORD_KINDS: ReadonlySet<string> = new Set(['member', 'receipt', 'service'])
 
 /** A finding's subject: a server with its member and service, a pool, a warning or a node. */
 export interface Case {
@@ -24,7 +27,7 @@ export interface Case {
   readonly drain?: DrainFacts | undefined
   readonly pool?: PoolFacts
   /** The worst finding about a server in the pool. */
-  readonly worstFinding?: Finding | undefined
+  readonly worstServer?: { readonly severity: WhySeverity; readonly sentence: string } | undefined
   /** True if the pool has a member, even if the member is not ready. */
   readonly hasMembers?: boolean
   readonly warning?: Warning | undefined
@@ -80,14 +83,15 @@ export function poolsOf({ server, service, member }: Case): string[] {
 }
 
 /** True if a record or a drain with this name is about the case's server or member. */
-export function isAbout(name: unknown, { server, member }: Pick<Case, 'server' | 'member'>): boolean {
+function isAbout(name: unknown, { server, member }: Pick<Case, 'server' | 'member'>): boolean {
   return name !== undefined && [server?.name, server?.address, member?.name].includes(name as string)
 }
 
+/** Returns the pool from which the server was removed last, and the time. */
 export function lastRemoval({ facts, name }: Case) {
   for (const record of facts.records.toReversed()) {
     const removal = changesIn(record).findLast(({ server, after }) => server === name && after === null)
-    if (removal !== undefined) return { pool: removal['pool'], at: record.at }
+    if (removal !== undefined) return { pool: removal['pool'] as string | undefined, at: record.at }
   }
   return undefined
 }
@@ -95,6 +99,77 @@ export function lastRemoval({ facts, name }: Case) {
 /** Returns the changes of servers in a record. */
 export function changesIn(record: HistoryRecord) {
   return record.kind === 'receipt' ? record.changes : []
+}
+
+/** Converts HAProxy's status of a server, such as `DOWN 1/2`, to a code. */
+export function haproxyState({
+  status = '',
+}: Partial<ServerFacts> = {}): 'maint' | 'drain' | 'down' | 'up' {
+  if (status.startsWith('MAINT')) return 'maint'
+  if (status.startsWith('DRAIN')) return 'drain'
+  return status.startsWith('DOWN') ? 'down' : 'up'
+}
+
+/** Finds a pool that an alive member announces, but no balancer has. */
+export function unknownPool({ facts: { pools, balancer }, member }: Case): string | undefined {
+  if (member?.status !== 'alive' || pools.length === 0) return undefined
+  // A balancer knows why it has refused labels: `guest-refused`.
+  const endpoints = member.endpoints.filter(({ isLabeled }) => !isLabeled || balancer === undefined)
+  return endpoints.find(({ pool }) => !pools.some(({ name }) => name === pool))?.pool
+}
+
+/** Returns the server's last command, if it was a drain that was refused recently. */
+export function refusedDrain(c: Case) {
+  const commands = c.facts.records.filter(record => record.kind === 'command')
+  const command = commands.findLast(({ server }) => isAbout(server, c))
+  const isRefused = command?.why?.code === 'below-minimum'
+  return command !== undefined && isRefused && isRecent(c, command.at) ? command : undefined
+}
+
+/** Counts how often the member has failed in the last ten minutes. */
+export function recentFailures(c: Case): number {
+  const records = c.facts.records.filter(record => record.kind === 'member')
+  return records.filter(
+    ({ member, event, at }) => member === c.member?.name && event === 'failed' && isRecent(c, at),
+  ).length
+}
+
+function isRecent({ facts }: Case, at: string): boolean {
+  return facts.nowMs - Date.parse(at) < RECENT_MS
+}
+
+/** True if the server goes down repeatedly, and its status has changed recently. */
+export function isFlappingInHaproxy(c: Case): boolean {
+  const { downs = 0, statusAgeMs = Number.POSITIVE_INFINITY } = c.server ?? {}
+  return downs >= FLAPS_MIN && statusAgeMs < RECENT_MS
+}
+
+type Tagged = Pick<MemberFacts, 'tags'>
+
+/** Finds a pool whose tag is empty. Then the member's service for this pool is not ready. */
+export function unreadyPool({ member }: { readonly member?: Tagged | undefined }): string | undefined {
+  return unreadyPoolsIn(member?.tags ?? {})[0]
+}
+
+/** Returns the last change that somebody made in HAProxy by hand, if it is recent. */
+export function recentDrift({ facts }: Case) {
+  const last = facts.balancer?.drifts.at(-1)
+  return last !== undefined && last.agoMs <= RECENT_MS ? last : undefined
+}
+
+/** Returns the newest record that proves that the search term has named something. */
+export function lastProofOfExistence({ records }: Facts): HistoryRecord | undefined {
+  return records.findLast(({ kind }) => EXISTENCE_RECORD_KINDS.has(kind))
+}
+
+/** True if the service has been in its state for a shorter time than a start usually takes. */
+export function isWithinStartTime({ service }: Case): boolean {
+  return (service?.stateAgeMs ?? 0) < START_MS
+}
+
+/** True for a certificate in a file of the user. Its name is a path, not a host name. */
+export function isOwnCertificate({ warning }: Case): boolean {
+  return warning !== undefined && 'also' in warning && warning.also?.code === 'certificate-own'
 }
 
 function memberNameOf({ pool, name, address }: ServerFacts): string {

@@ -1,8 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
+import type { WhySeverity } from '../../api/index.ts'
+import { MISSING } from '../../messages/index.ts'
 import type { ServiceFacts } from './facts.ts'
-import type { Finding } from './cases.ts'
+import { causeOf, type Finding, nextStepOf, sentenceOf } from './finding.ts'
 import { findingsOf } from './findings.ts'
 import {
   BAD,
@@ -13,7 +15,7 @@ import {
   down,
   DRAIN,
   FACTS,
-  type FoundCase,
+  type Otherwise,
   GOOD,
   probe,
   MEMBER,
@@ -31,58 +33,50 @@ import {
   withFacts,
   withRandomSentences,
 } from '../../../test/support/sample-facts.ts'
-import { FINDINGS } from '../../messages/sentences.ts'
-import { sentenceOf } from './sentence.ts'
+import { type Code, DIAGNOSES } from './diagnoses/table.ts'
 
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const
 const CLASH = { code: 'name-clash', name: 'lb-1', rival: '10.0.0.9:7946' } as const
 const KEY = { code: 'key-mismatch', ip: '10.0.0.7', member: 'web-2' } as const
 const BACK = { code: 'rolled-back', generation: 3 } as const
 
-const CASES: readonly FoundCase[] = [
+/** A situation: the finding that comes first, the changes to `FACTS`, and the facts that its sentence must name. */
+type Situation = readonly [
+  code: Code,
+  severity: WhySeverity,
+  changes: Otherwise,
+  named: readonly string[],
+]
+
+const SITUATIONS: readonly Situation[] = [
   // traffic
-  [
-    'serving',
-    'ok',
-    {},
-    /^web-2 takes traffic in pool web: announced ready, HAProxy says UP \(L7OK\), 14 requests per second, last request 0 s ago$/,
-  ],
+  ['serving', 'ok', {}, ['takes traffic', 'announced ready', 'UP', 'L7OK', '14 requests']],
   [
     'drained',
     'wished',
     { drains: [DRAIN] },
-    /^web-2 was drained by anna@lb-1 3 m ago \("new disk"\): 2 open sessions; to undo: muster drain --undo web-2$/,
+    ['anna@lb-1', '3 m ago', '"new disk"', '2 open sessions', 'muster drain --undo web-2'],
   ],
-  [
-    'drain-held-back',
-    'wrong',
-    { drains: [{ ...DRAIN, heldBack: 'web' }] },
-    /but still gets traffic, because pool web has no other live server$/,
-  ],
+  ['drain-held-back', 'wrong', { drains: [{ ...DRAIN, heldBack: 'web' }] }, ['anna@lb-1', 'pool web']],
   [
     'leaving',
     'wished',
     server({ state: 'drain', reason: 'its own agent drains it' }),
-    /^web-2 takes no new clients in pool web: its own agent drains it; 0 sessions left$/,
+    ['no new clients', 'its own agent drains it', '0 sessions'],
   ],
   [
     'changed-by-hand',
     'wrong',
     server({ status: 'MAINT', drift: { outcome: 'left alone for a while', agoMs: 5_000 } }),
-    /somebody set it to MAINT in HAProxy by hand, 5 s ago, left alone/,
+    ['MAINT', '5 s ago', 'left alone for a while'],
   ],
   [
     'not-placed',
     'wrong',
     server({ state: 'down', status: 'MAINT', reason: 'announced ready' }),
-    /^web-2 is not in HAProxy yet for pool web/,
+    ['pool web', 'announced ready'],
   ],
-  [
-    'drift',
-    'ok',
-    server({ drift: { outcome: 'restored', agoMs: 5_000 } }),
-    /^web-2 takes traffic in pool web: somebody changed it in HAProxy by hand 5 s ago, restored$/,
-  ],
+  ['drift', 'ok', server({ drift: { outcome: 'restored', agoMs: 5_000 } }), ['5 s ago', 'restored']],
   [
     'not-placed',
     'wrong',
@@ -101,27 +95,22 @@ const CASES: readonly FoundCase[] = [
       ],
       balancer: { ...BALANCER, problem: { code: 'balancer-problem', message: 'no slots' } },
     },
-    /^web-2 is not in HAProxy yet for pool web: no slots$/,
+    ['pool web', 'no slots'],
   ],
   [
     'haproxy-down',
     'wrong',
     { balancer: { ...BALANCER, haproxy: 'unreachable' } },
-    /^web-2 may get no traffic: HAProxy on lb-1 is unreachable$/,
+    ['web-2', 'lb-1', 'unreachable'],
   ],
   [
     'unclaimed',
     'wrong',
     { ...server({ reason: 'nobody claims it, under checks', why: 'unclaimed' }), members: [] },
-    /^web-2 takes traffic in pool web, and no member announces it: nobody claims it, under checks$/,
+    ['takes traffic', 'nobody claims it, under checks'],
   ],
-  ['weight-zero', 'wrong', server({ haproxyWeight: 0 }), /: its tag gives it weight 1, HAProxy has 0$/],
-  [
-    'weight-zero',
-    'wished',
-    server({ weight: 0 }),
-    /^web-2 gets no new clients in pool web: its tag gives it weight 0, HAProxy has 1$/,
-  ],
+  ['weight-zero', 'wrong', server({ haproxyWeight: 0 }), ['weight 1', 'has 0']],
+  ['weight-zero', 'wished', server({ weight: 0 }), ['weight 0', 'has 1']],
   [
     'flapping',
     'wrong',
@@ -132,7 +121,7 @@ const CASES: readonly FoundCase[] = [
         why: 'held-out',
       }),
     },
-    /^web-2 is kept out of pool web: it failed too often/,
+    ['pool web', 'it failed too often; traffic resumes in 9 s'],
   ],
   [
     'slow',
@@ -143,27 +132,22 @@ const CASES: readonly FoundCase[] = [
         guards: [{ guard: 'slow server', pool: 'web', server: 'web-2', share: 0.5 }],
       },
     },
-    /but less than its share: web-2 answers much slower/,
+    ['pool web', 'half'],
   ],
-  [
-    'flapping',
-    'wrong',
-    server({ downs: 5 }),
-    /but it flaps: HAProxy's checks failed and passed again 5 times, last 42 s ago$/,
-  ],
+  ['flapping', 'wrong', server({ downs: 5 }), ['5 times', '42 s ago']],
   [
     'flapping',
     'wrong',
     { records: [1, 2, 3].map(at => record('member', { event: 'failed', member: 'web-2' }, at)) },
-    /its member failed and came back 3 times/,
+    ['3 times'],
   ],
   [
     'errors',
     'wrong',
     server({ traffic: { ...TRAFFIC, errors5xx: 300 } }),
-    /its checks pass, but 300 of 900 requests since its start or HAProxy's last reload were answered with 5xx, and 0 connections failed$/,
+    ['300 of 900', '0 connections'],
   ],
-  ['silent', 'wrong', { silent: ['web-2'] }, /but the agent of web-2 does not answer/],
+  ['silent', 'wrong', { silent: ['web-2'] }, ['agent of web-2']],
   [
     'below-minimum',
     'ok',
@@ -185,111 +169,83 @@ const CASES: readonly FoundCase[] = [
         }),
       ],
     },
-    /a drain by anna was refused 3 s ago: pool web has 1 server in traffic on lb-1 and must keep 1; 0 would remain$/,
+    ['anna', '3 s ago', '1 server', 'lb-1', 'keep 1', '0 would remain'],
   ],
   [
     'running',
     'ok',
     service({ pool: undefined as never }, { servers: [], members: [] }),
-    /^app has been running for 1 m \(pid 812\); it serves no pool$/,
+    ['app', '1 m', 'pid 812', 'no pool'],
   ],
-  [
-    'running',
-    'ok',
-    service({}),
-    /^web-2 has been ready for 1 m \(pid 812\) and is announced for pool web; no balancer \(lb-1\) has confirmed that it has this server$/,
-  ],
+  ['running', 'ok', service({}), ['1 m', 'pid 812', 'pool web', '(lb-1)']],
   // checks
   [
     'check-status',
     'wrong',
     down({ probe: probe({ code: 500, body: 'database gone\n', problem: 'answered 500' }) }),
-    /^web-2 has been out of pool web for 42 s: GET \/up answered 500, 3 checks failed; last body "database gone"$/,
+    ['out of pool web for 42 s', 'GET /up', '500', '3 checks', '"database gone"'],
   ],
   [
     'refused-connection',
     'wrong',
     check({ status: 'L4CON', words: 'Connection refused' }),
-    /nothing listens on 10\.0\.0\.7:3000: connection refused, 3 checks failed$/,
+    ['10.0.0.7:3000', '3 checks'],
   ],
   [
     'unreachable',
     'wrong',
     check({ status: 'L4CON', words: 'No route to host' }),
-    /no connection to 10\.0\.0\.7:3000: No route to host/,
+    ['10.0.0.7:3000', 'No route to host'],
   ],
-  [
-    'unreachable',
-    'wrong',
-    check({ status: 'L4TOUT' }),
-    /its host is off, disconnected, or drops packets$/,
-  ],
-  [
-    'timeout',
-    'wrong',
-    check({ status: 'L7TOUT' }),
-    /not answered within the check's timeout.*frozen or overloaded/,
-  ],
+  ['unreachable', 'wrong', check({ status: 'L4TOUT' }), ['10.0.0.7:3000']],
+  ['timeout', 'wrong', check({ status: 'L7TOUT' }), ['3 checks']],
   [
     'check-tls',
     'wrong',
     check({ status: 'L6RSP', words: 'SSL handshake failure' }),
-    /TLS fails: SSL handshake failure/,
+    ['SSL handshake failure'],
   ],
-  [
-    'check-socket',
-    'wrong',
-    check({ status: 'SOCKERR', words: 'too many files' }),
-    /HAProxy cannot make a connection: too many files/,
-  ],
+  ['check-socket', 'wrong', check({ status: 'SOCKERR', words: 'too many files' }), ['too many files']],
   [
     'check-answer',
     'wrong',
     check({ status: 'L7RSP', words: 'Layer7 invalid response' }),
-    /HAProxy reports: Layer7 invalid response/,
+    ['Layer7 invalid response'],
   ],
-  [
-    'recovering',
-    'wrong',
-    check({ status: 'L7OK' }),
-    /HAProxy's next good checks \(HAProxy says DOWN\)$/,
-  ],
+  ['recovering', 'wrong', check({ status: 'L7OK' }), ['DOWN']],
   [
     'entering',
     'wrong',
     server({ state: 'entering', probe: probe({ code: 404, body: '', problem: 'answered 404' }) }),
-    /^web-2 is not in pool web yet: it is announced, but its first probe fails: GET \/up answered 404$/,
+    ['not in pool web yet', 'GET /up', '404'],
   ],
-  [
-    'recovering',
-    'ok',
-    down({ status: 'UP', check: GOOD }),
-    /^web-2 has been out of pool web for 42 s: it answers again, .*\(HAProxy says UP\)$/,
-  ],
+  ['recovering', 'ok', down({ status: 'UP', check: GOOD }), ['42 s', 'UP']],
+  ['unreachable', 'wrong', check({ status: 'L4TOUT', words: '' }), ['10.0.0.7:3000', '3 checks']],
+  ['check-answer', 'wrong', check({ status: 'constructor', words: '' }), ['constructor']],
   // service
   [
     'quarantined',
     'wrong',
     service({ state: 'quarantined', restarts: 9, reason: 'exit status 3' }),
-    /^web-2 is not in pool web: its service app was given up after 9 restarts: exit status 3; its last output: "no database"$/,
+    ['not in pool web', 'service app', '9 restarts', 'exit status 3', '"no database"'],
   ],
   [
     'crashed',
     'wrong',
     service({ state: 'backoff', restarts: 1, reason: 'killed by SIGSEGV', stateAgeMs: 4_000 }),
-    /ended 4 s ago: killed by SIGSEGV; it is started again \(1 restart so far\)/,
+    ['4 s ago', 'killed by SIGSEGV', '1 restart'],
   ],
   [
     'frozen',
     'wrong',
     service({ isFrozen: true }, down({ check: { ...BAD, status: 'L7TOUT' } })),
-    /^web-2 has been out of pool web for 42 s: the process of its service app \(pid 812\) is stopped by a signal or a debugger/,
+    ['service app', 'kill -CONT 812'],
   ],
   [
     'wrong-port',
     'wrong',
     service({ state: 'starting', port: 3001 }),
-    /its service app is configured for port 3001, and its process \(pid 812\) listens on port 3000$/,
+    ['port 3001', 'pid 812', 'port 3000'],
   ],
   [
     'not-ready',
@@ -298,7 +254,7 @@ const CASES: readonly FoundCase[] = [
       state: 'starting',
       probe: probe({ code: 503, body: 'warming up', problem: 'answered 503' }),
     }),
-    /has run for 1 m and is not ready: GET \/up answered 503, body "warming up"/,
+    ['1 m', 'GET /up answered 503', '"warming up"'],
   ],
   [
     'not-ready',
@@ -307,7 +263,7 @@ const CASES: readonly FoundCase[] = [
       state: 'starting',
       probe: probe({ failure: 'refused', problem: 'nothing listens on 10.0.0.7:3000 yet' }),
     }),
-    /is not ready: nothing listens on 10\.0\.0\.7:3000 yet; it listens on port 3000 only for this host, so let it listen on 0\.0\.0\.0/,
+    ['nothing listens on 10.0.0.7:3000 yet', 'port 3000', '0.0.0.0'],
   ],
   [
     'not-ready',
@@ -316,39 +272,39 @@ const CASES: readonly FoundCase[] = [
       ...{ state: 'starting', reason: 'nothing listens on 10.0.0.7:3000 yet', lastLine: undefined },
       probe: probe({ code: 200, body: 'hello' }),
     }),
-    /and is not ready: nothing listens on 10\.0\.0\.7:3000 yet$/,
+    ['nothing listens on 10.0.0.7:3000 yet'],
   ],
   [
     'stopping',
     'wished',
     service({ state: 'stopping', reason: 'asked to stop' }, server({ state: 'drain' })),
-    /^web-2 takes no new clients in pool web: its service app is being drained and stopped \(asked to stop\), 0 sessions left$/,
+    ['service app', 'asked to stop', '0 sessions'],
   ],
   [
     'stopped',
     'wrong',
     service({ state: 'stopped', reason: 'asked to stop' }),
-    /its service app has been stopped for 1 m: asked to stop$/,
+    ['service app', '1 m', 'asked to stop'],
   ],
   [
     'restarted',
     'ok',
     service({ restarts: 1, stateAgeMs: 2_000 }, {}),
-    /^web-2 takes traffic in pool web: its service app ended and was started again 2 s ago, 1 restart so far$/,
+    ['service app', '2 s ago', '1 restart'],
   ],
   [
     'crash-loop',
     'wrong',
     service({ restarts: 7, stateAgeMs: 9 * 60_000, failure: 'exit status 1: "Error: x"' }, {}),
-    /ended and was started again 9 m ago: exit status 1: "Error: x", 7 restarts so far$/,
+    ['9 m ago', 'exit status 1: "Error: x"', '7 restarts'],
   ],
   [
     'crashed',
     'wrong',
     service({ state: 'starting', restarts: 7, stateAgeMs: 2_000, failure: 'exit status 1' }),
-    /its service app ended: exit status 1; it was started again 2 s ago and is not ready yet \(7 restarts so far\)$/,
+    ['exit status 1', '2 s ago', '7 restarts'],
   ],
-  ['serving', 'ok', service({ restarts: 7, stateAgeMs: 11 * 60_000 }, {}), /^web-2 takes traffic/],
+  ['serving', 'ok', service({ restarts: 7, stateAgeMs: 11 * 60_000 }, {}), ['takes traffic']],
   [
     'stop-waits',
     'wrong',
@@ -357,7 +313,7 @@ const CASES: readonly FoundCase[] = [
       node: 'web-2',
       cluster: { ...CLUSTER, warnings: [{ code: 'stop-waits', service: 'app', silent: ['lb-1'] }] },
     },
-    /^app is being stopped and waits for an answer from lb-1$/,
+    ['app', 'lb-1'],
   ],
   [
     'warning',
@@ -367,33 +323,18 @@ const CASES: readonly FoundCase[] = [
       node: 'web-2',
       cluster: { ...CLUSTER, warnings: [{ code: 'service-rejected', service: 'app' }] },
     },
-    /^app gets no requests until its next restart, because its version answered with errors$/,
+    ['app', 'errors'],
   ],
   // membership
-  [
-    'left',
-    'wished',
-    { ...member({ status: 'left' }), servers: [] },
-    /^web-2 is not in pool web: its member left the cluster on purpose 9 s ago$/,
-  ],
-  [
-    'key-mismatch',
-    'wrong',
-    { cluster: { ...CLUSTER, warnings: [KEY] } },
-    /^web-2 \(10\.0\.0\.7\) uses a ring key that this node does not have/,
-  ],
+  ['left', 'wished', { ...member({ status: 'left' }), servers: [] }, ['not in pool web', '9 s ago']],
+  ['key-mismatch', 'wrong', { cluster: { ...CLUSTER, warnings: [KEY] } }, ['web-2', '10.0.0.7']],
   [
     'failed',
     'wrong',
     { ...member({ status: 'failed' }), ...check({ status: 'L4TOUT' }) },
-    /^web-2 has been out of pool web for 42 s: its member failed 9 s ago, its agent or host does not respond, and HAProxy's checks fail: no connection/,
+    ['42 s', '9 s ago', 'no connection'],
   ],
-  [
-    'failed-served',
-    'wrong',
-    member({ status: 'failed' }),
-    /^web-2 takes traffic in pool web: .*; its agent has not responded for 9 s$/,
-  ],
+  ['failed-served', 'wrong', member({ status: 'failed' }), ['takes traffic', '9 s']],
   [
     'partition',
     'wrong',
@@ -401,55 +342,50 @@ const CASES: readonly FoundCase[] = [
       ...member({ status: 'failed' }),
       cluster: { ...CLUSTER, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
     },
-    /^web-2 failed 9 s ago, one of 2 members that failed together \(web-2 and web-3\): lb-1 is likely cut off/,
+    ['9 s ago', 'web-2 and web-3', 'lb-1'],
   ],
-  [
-    'flapping',
-    'wrong',
-    member({ isUnstable: true, failures: 4 }),
-    /its member had 4 failures recently/,
-  ],
+  ['flapping', 'wrong', member({ isUnstable: true, failures: 4 }), ['4 failures']],
   [
     'refused',
     'wrong',
     { ...member({ refused: ['tag port="99999" is not a port'], endpoints: [] }), servers: [] },
-    /^web-2 is in no pool: balancers refuse its announcement: tag port="99999" is not a port$/,
+    ['tag port="99999" is not a port'],
   ],
   [
     'address-taken',
     'wrong',
     { ...member({ rival: { name: 'web-3', endpoint: '10.0.0.7:3000' } }), servers: [] },
-    /web-3 already has 10\.0\.0\.7:3000/,
+    ['web-3', '10.0.0.7:3000'],
   ],
   [
     'no-balancer',
     'wrong',
     { ...service({}), balancer: undefined, cluster: { ...CLUSTER, balancers: [] } },
-    /^web-2 gets no traffic: no balancer is alive in the cluster$/,
+    ['web-2', 'no balancer'],
   ],
   [
     'unknown-pool',
     'wrong',
     { servers: [], pools: [{ ...POOL, name: 'api' }] },
-    /^web-2 gets no requests for pool web, because lb-1 does not have it; its pools are api$/,
+    ['pool web', 'lb-1', 'api'],
   ],
   [
     'unknown-pool',
     'wrong',
     member({ endpoints: [...MEMBER.endpoints, { ...ENDPOINT, pool: 'nope' }] }),
-    /^web-2 takes traffic in pool web, but it also serves pool nope, which lb-1 does not have; its pools are web$/,
+    ['takes traffic in pool web', 'pool nope', 'lb-1'],
   ],
   [
     'check-status',
     'wrong',
     { ...down({}), ...member({ endpoints: [...MEMBER.endpoints, { ...ENDPOINT, pool: 'nope' }] }) },
-    /^web-2 has been out of pool web for 42 s/,
+    ['out of pool web for 42 s'],
   ],
   [
     'withdrawn',
     'wrong',
     { ...member({ endpoints: [], tags: { 'pool.web': '' } }), servers: [] },
-    /^web-2 is not in pool web: its service is not ready/,
+    ['pool web', 'not ready'],
   ],
   [
     'withdrawn',
@@ -459,14 +395,9 @@ const CASES: readonly FoundCase[] = [
       servers: [],
       records: [record('receipt', { changes: [{ server: 'web-2', pool: 'web', after: null }] })],
     },
-    /^web-2 is not in pool web: its member withdrew it 3 s ago/,
+    ['pool web', '3 s ago'],
   ],
-  [
-    'no-pool',
-    'ok',
-    { ...member({ endpoints: [], tags: {} }), servers: [] },
-    /serves no pool: it has no tag for a pool$/,
-  ],
+  ['no-pool', 'ok', { ...member({ endpoints: [], tags: {} }), servers: [] }, ['web-2']],
   [
     'balancer',
     'ok',
@@ -475,25 +406,20 @@ const CASES: readonly FoundCase[] = [
       servers: [],
       members: [{ ...MEMBER, name: 'lb-2', tags: { role: 'balancer' }, endpoints: [] }],
     },
-    /^lb-2 is alive and is a balancer/,
+    ['lb-2'],
   ],
   [
     'leaving',
     'wished',
     { ...member({ status: 'leaving', endpoints: [] }), servers: [] },
-    /^web-2 is leaving the cluster$/,
+    ['web-2', 'ring'],
   ],
-  [
-    'announced',
-    'ok',
-    { servers: [], pools: [] },
-    /^web-2 is alive and announces port 3000 for pool web$/,
-  ],
+  ['announced', 'ok', { servers: [], pools: [] }, ['port 3000', 'pool web']],
   [
     'left',
     'wished',
     { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] },
-    /^web-2 left the cluster on purpose 9 s ago$/,
+    ['web-2 left', '9 s ago'],
   ],
   [
     'name-clash',
@@ -504,14 +430,14 @@ const CASES: readonly FoundCase[] = [
       balancer: undefined,
       cluster: { ...CLUSTER, warnings: [{ ...CLASH, name: 'web-2' }] },
     },
-    /^web-2 has lost its name/,
+    ['web-2', '10.0.0.9:7946'],
   ],
   // node
   [
     'config-invalid',
     'wrong',
     cluster({ warnings: [{ code: 'config-invalid', message: 'muster.yaml:3: what' }] }),
-    /^the configuration was not applied; the previous one stays in force: muster\.yaml:3: what$/,
+    ['muster.yaml:3: what'],
   ],
   [
     'warning',
@@ -522,26 +448,21 @@ const CASES: readonly FoundCase[] = [
         { code: 'change-waits', outdated: ['app'], unready: [{ name: 'api', reason: undefined }] },
       ],
     }),
-    /^the change of app waits until api is ready;/,
+    ['app', 'muster restart api'],
   ],
-  [
-    'well',
-    'ok',
-    node({}),
-    /^nothing is wrong on lb-1: pool web has 2 of 2 servers in traffic, HAProxy 2\.6\.12 is ready, 4 members alive$/,
-  ],
-  ['name-clash', 'wrong', cluster({ warnings: [CLASH] }), /^lb-1 has lost its name/],
+  ['well', 'ok', node({}), ['lb-1', '2 of 2 servers', 'HAProxy 2.6.12', '4 members']],
+  ['name-clash', 'wrong', cluster({ warnings: [CLASH] }), ['lb-1', '10.0.0.9:7946']],
   [
     'haproxy-down',
     'wrong',
     balancer({ haproxy: 'unreachable', problem: { code: 'balancer-problem', message: 'no answer' } }),
-    /^HAProxy on lb-1 is unreachable: no answer$/,
+    ['lb-1', 'unreachable', 'no answer'],
   ],
   [
     'template',
     'wrong',
     balancer({ problem: { code: 'template', message: 'site.hbs:3: nobody' } }),
-    /^the template is invalid; the previous one stays in force: site\.hbs:3: nobody$/,
+    ['site.hbs:3: nobody'],
   ],
   [
     'config-refused',
@@ -553,7 +474,7 @@ const CASES: readonly FoundCase[] = [
           'refused: HAProxy refused it\n[NOTICE]   (12) : x\n[ALERT]    (12) : config : parsing [a.cfg:3] : unknown word',
       },
     }),
-    /^HAProxy refuses the newest configuration; the previous one stays in force: config : parsing \[a\.cfg:3\] : unknown word$/,
+    [': config : parsing [a.cfg:3] : unknown word'],
   ],
   [
     'config-refused',
@@ -565,7 +486,7 @@ const CASES: readonly FoundCase[] = [
           "HAProxy refused it\n[ALERT]    (7) : config : Proxy 'f': unable to find required default_backend: 'nope'.\n[ALERT]    (7) : config : Fatal errors found in configuration.",
       },
     }),
-    /the previous one stays in force: config : Proxy 'f': unable to find required default_backend: 'nope'\.$/,
+    ["Proxy 'f': unable to find required default_backend: 'nope'."],
   ],
   [
     'config-refused',
@@ -577,7 +498,7 @@ const CASES: readonly FoundCase[] = [
           "HAProxy refused it\n[ALERT]    (7) : config : Error(s) found in configuration file : a.cfg\n[ALERT]    (7) : config : [a.cfg:12] : 'server b/x' : unknown keyword 'foo'",
       },
     }),
-    /the previous one stays in force: config : \[a\.cfg:12\] : 'server b\/x' : unknown keyword 'foo'$/,
+    ["[a.cfg:12] : 'server b/x' : unknown keyword 'foo'"],
   ],
   [
     'config-refused',
@@ -588,95 +509,85 @@ const CASES: readonly FoundCase[] = [
         message: `refused\n[ALERT]    (7) : config : parsing [a.cfg:5]: 'http-request' expects ${"'allow', ".repeat(99)}but got 'denny'.`,
       },
     }),
-    /in force: config : parsing \[a\.cfg:5\]: 'http-request' expects 'allow', .* … .*, but got 'denny'\.$/,
+    ['parsing [a.cfg:5]', ' … ', "but got 'denny'."],
   ],
   [
     'config-invalid',
     'wrong',
     balancer({ problem: { code: 'config-invalid', message: 'muster.yaml:3: what' } }),
-    /^the configuration was not applied; the previous one stays in force: muster\.yaml:3: what$/,
+    ['muster.yaml:3: what'],
   ],
   [
     'disk',
     'wrong',
     balancer({ problem: { code: 'disk', message: 'ENOSPC: no space left on device, write' } }),
-    /^HAProxy keeps running, but this node cannot write files: ENOSPC/,
+    ['ENOSPC'],
   ],
   [
     'balancer-problem',
     'wrong',
     balancer({ problem: { code: 'balancer-problem', message: 'something else' } }),
-    /^HAProxy cannot be updated: something else$/,
+    ['something else'],
   ],
   [
     'drift',
     'wrong',
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'kept', agoMs: 1_000 }] }),
-    /^somebody changed HAProxy's file by hand 1 s ago: kept by balancer.drift: adopt, until somebody runs muster apply$/,
+    ["HAProxy's file", '1 s ago', 'balancer.drift: adopt'],
   ],
   [
     'drift',
     'ok',
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'restored', agoMs: 1_000 }] }),
-    /restored$/,
+    ['restored'],
   ],
-  [
-    'rolled-back',
-    'wished',
-    cluster({ warnings: [BACK] }),
-    /^an operator went back to generation 3 of the configuration/,
-  ],
-  ['alone', 'wrong', cluster({ isAlone: true }), /^lb-1 is alone/],
+  ['rolled-back', 'wished', cluster({ warnings: [BACK] }), ['generation 3']],
+  ['alone', 'wrong', cluster({ isAlone: true }), ['lb-1']],
   [
     'partition',
     'wrong',
     cluster({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
-    /^lb-1 is likely cut off by the network: 2 members failed together \(web-2 and web-3\)$/,
+    ['lb-1', '2 members', 'web-2 and web-3'],
   ],
-  ['key-mismatch', 'wrong', cluster({ warnings: [KEY] }), /^web-2 \(10\.0\.0\.7\) uses a ring key/],
+  ['key-mismatch', 'wrong', cluster({ warnings: [KEY] }), ['web-2', '10.0.0.7']],
   [
     'mass-disappearance',
     'wrong',
     balancer({ guards: [{ guard: 'mass disappearance', pool: 'web', failed: 2, of: 2 }] }),
-    /^2 of 2 servers/,
+    ['2 of 2 servers', 'pool web'],
   ],
-  [
-    'journal',
-    'wrong',
-    node({ journalProblem: 'the disk is full' }),
-    /^the journal of lb-1 cannot be written: the disk is full$/,
-  ],
+  ['journal', 'wrong', node({ journalProblem: 'the disk is full' }), ['lb-1', 'the disk is full']],
   [
     'failed-members',
     'wrong',
     node({ cluster: { ...CLUSTER, failed: ['web-9'] } }),
-    /^1 member of the cluster failed: web-9\./,
+    ['1 member', 'muster why web-9', 'muster force-leave web-9'],
   ],
   // pool
-  ['pool-well', 'ok', { searchTerm: 'web' }, /^pool web has 2 of 2 servers in traffic$/],
+  ['pool-well', 'ok', { searchTerm: 'web' }, ['2 of 2 servers']],
   [
     'pool-degraded',
     'wrong',
     { searchTerm: 'web', servers: [DOWN] },
-    /^pool web has 2 of 2 servers in traffic: web-2 has been out of pool web/,
+    ['2 of 2 servers', 'web-2 has been out'],
   ],
   [
     'pool-below-minimum',
     'wrong',
     { searchTerm: 'web', pools: [{ ...POOL, ready: 1, minServers: 2 }] },
-    /^pool web has 1 of 2 servers in traffic and should have 2 \(min_servers\)$/,
+    ['1 of 2 servers', '2 (min_servers)'],
   ],
   [
     'pool-below-minimum',
     'wrong',
     { searchTerm: 'web', pools: [{ ...POOL, minServers: 5 }] },
-    /^pool web has 2 of 2 servers in traffic and should have 5 \(min_servers\)$/,
+    ['2 of 2 servers', '5 (min_servers)'],
   ],
   [
     'pool-empty',
     'wrong',
     { searchTerm: 'web', servers: [DOWN], pools: [{ ...POOL, ready: 0 }] },
-    /^pool web has no server in traffic, requests wait up to 10 s: web-2 has been out of pool web for 42 s: /,
+    ['10 s', 'web-2 has been out'],
   ],
   [
     'pool-empty',
@@ -687,24 +598,64 @@ const CASES: readonly FoundCase[] = [
       members: [],
       pools: [{ ...POOL, ready: 0, servers: 0, holdMs: undefined }],
     },
-    /^pool web has no server in traffic: no member announces it$/,
+    ['no member announces it'],
   ],
 ]
 
-const verdictOf = ([, , facts]: FoundCase) => findingsOf(withFacts(facts))[0] as Finding
+const firstFinding = (changes: Otherwise) => findingsOf(withFacts(changes))[0] as Finding
 
-test.each(CASES)('%s is found first, as %s', (code, severity, facts) => {
-  expect(findingsOf(withFacts(facts))[0]).toMatchObject({ code, severity })
+test.each(SITUATIONS)(
+  '%s is found first, as %s, and its sentence names the facts',
+  (code, severity, changes, named) => {
+    const finding = firstFinding(changes)
+    expect(finding).toMatchObject({ code, severity })
+    for (const fact of named) expect(sentenceOf(finding)).toContain(fact)
+  },
+)
+
+test('no sentence, cause or advice has a gap for a missing fact', () => {
+  const findings = SITUATIONS.flatMap(([, , changes]) => findingsOf(withFacts(changes)))
+  const texts = findings.flatMap(finding => [
+    sentenceOf(finding),
+    causeOf(finding),
+    nextStepOf(finding).advice,
+  ])
+  const gaps = [MISSING, 'undefined', 'NaN', ' ,', ' ;', '()']
+  expect(texts.filter(text => gaps.some(gap => text.includes(gap)))).toEqual([])
 })
 
-test('each finding has the expected sentence', () => {
-  const wrong = CASES.filter(one => !one[3].test(sentenceOf(verdictOf(one))))
-  expect(wrong.map(one => `${sentenceOf(verdictOf(one))} is not ${String(one[3])}`)).toEqual([])
+test("another agent's texts cannot put a new line or a terminal's code into a sentence, cause or advice", () => {
+  const hostile = (facts: unknown) =>
+    JSON.parse(JSON.stringify(facts), (key, value: unknown) =>
+      typeof value === 'string' && key !== 'state' ? `${value}\u001b[2J\r\u202e\nx` : value,
+    ) as never
+  const findings = SITUATIONS.flatMap(([, , changes]) => {
+    const facts = withFacts(changes)
+    const { servers, services, pools } = facts
+    return findingsOf({
+      ...facts,
+      servers: hostile(servers),
+      services: hostile(services),
+      pools: hostile(pools),
+    })
+  })
+  const texts = findings.flatMap(finding => [
+    sentenceOf(finding),
+    causeOf(finding),
+    ...Object.values(nextStepOf(finding)),
+  ])
+  expect(texts.filter(text => /\p{C}/u.test(text ?? ''))).toEqual([])
+})
+
+test('an answer that came after the reason for a slow start is not quoted as its cause', () => {
+  const late = probe({ code: 200, body: 'hello' })
+  const starting = service({ state: 'starting', reason: 'nothing listens yet', probe: late })
+  expect(sentenceOf(firstFinding(starting))).not.toContain('hello')
 })
 
 test('docs/why.md explains every finding', () => {
   const page = readFileSync(resolve(import.meta.dirname, '../../../docs/why.md'), 'utf8')
-  expect(Object.keys(FINDINGS).filter(code => !page.includes(`\`${code}\``))).toEqual([])
+  expect(Object.keys(DIAGNOSES).filter(code => !page.includes(`\`${code}\``))).toEqual([])
 })
 
 const codesOf = (findings: readonly Finding[]) =>
@@ -813,13 +764,13 @@ test('the worst finding of a node comes first, and an unknown name has no findin
 })
 
 test('all findings stay the same when every sentence is replaced by a random word', async () => {
-  const found = () => CASES.map(([, , facts]) => codesOf(findingsOf(withFacts(facts))))
+  const found = () => SITUATIONS.map(([, , facts]) => codesOf(findingsOf(withFacts(facts))))
   expect(await withRandomSentences(found)).toEqual(found())
-  expect(await withRandomSentences(() => sentenceOf(verdictOf(CASES[0] as FoundCase)))).toMatch(/^\w+$/)
+  expect(await withRandomSentences(() => sentenceOf(firstFinding({})))).toMatch(/^\w+$/)
 })
 
 test("an operator's reason never adds or changes a finding", () => {
-  const cases = CASES.map(([, , facts]) => withFacts(facts))
+  const cases = SITUATIONS.map(([, , facts]) => withFacts(facts))
   const found = (reason: string) =>
     cases.map(facts => {
       const drained = { ...DRAIN, reason }

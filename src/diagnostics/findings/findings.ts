@@ -2,9 +2,11 @@
  * Turns facts into findings: problems, states that an operator wanted, and good states. `why`,
  * `doctor` and the warnings of `status` show them. The most important one comes first.
  */
-import { type Code, isCertificateMessage, isGuestRefusal, type Warning } from '../../messages/index.ts'
-import { type Case, type Finding, makeCases, poolsOf } from './cases.ts'
+import { isCertificateMessage, isGuestRefusal, type Warning } from '../../messages/index.ts'
+import { type Case, makeCases, poolsOf, unreadyPool } from './cases.ts'
+import { DIAGNOSES } from './diagnoses/table.ts'
 import type { Facts, PoolFacts } from './facts.ts'
+import { type Finding, makeFinding, sentenceOf } from './finding.ts'
 import {
   isHaproxyDown,
   isServing,
@@ -13,13 +15,7 @@ import {
   POOL_RULES,
   type Rule,
   RULES,
-  unreadyPool,
 } from './rules.ts'
-
-/** Events that are notable even if nothing is wrong. `below-minimum` is a refused drain. */
-const EVENTS: ReadonlySet<Code> = new Set<Code>(['drift', 'restarted', 'below-minimum'])
-/** Pool findings in a node's report. Not `pool-degraded`, which repeats a server's finding. */
-const NODE_POOL_FINDINGS: ReadonlySet<Code> = new Set<Code>(['pool-empty', 'pool-below-minimum'])
 
 /** @returns the most important finding first. Empty if nothing matches the search term */
 export function findingsOf(facts: Facts): Finding[] {
@@ -48,10 +44,10 @@ export function caseFindings(about: Case): Finding[] {
 
 function applyRules(rules: readonly Rule[], about: Case): Finding[] {
   const findings: Finding[] = []
-  for (const [codeOrFunction, severity, condition] of rules) {
+  for (const [codeOrFunction, condition] of rules) {
     if (!condition(about)) continue
     const code = typeof codeOrFunction === 'function' ? codeOrFunction(about) : codeOrFunction
-    if (code !== undefined) findings.push({ code, severity, about })
+    if (code !== undefined) findings.push(makeFinding(code, about))
   }
   return findings
 }
@@ -82,13 +78,13 @@ function nodeFindings(
     })
   const groups = [
     ...applyEach(NODE_RULES),
-    ...poolFindings.filter(({ code }) => NODE_POOL_FINDINGS.has(code)).map(finding => [finding]),
+    ...poolFindings.filter(isNotableForNode).map(finding => [finding]),
     ...cases.map(one => causesOf(caseFindings(one).filter(isNotableForNode))),
     ...applyEach(NODE_MINOR_RULES),
   ]
   const findings = withoutDuplicates(worstFirst(groups))
   if (findings.some(isNotable)) return findings
-  return [{ code: 'well', severity: 'ok', about: nodeCase }, ...findings] // the others are only advice
+  return [makeFinding('well', nodeCase), ...findings] // the others are only advice
 }
 
 /** Keeps the first finding of each severity. The others are mostly symptoms of it. */
@@ -100,12 +96,11 @@ function causesOf(findings: readonly Finding[]): Finding[] {
 
 /** False for advice, and for good states without a recent event. */
 function isNotable({ code, severity }: Finding): boolean {
-  return severity !== 'ok' || EVENTS.has(code)
+  return severity !== 'ok' || DIAGNOSES[code].isEvent === true
 }
 
-/** A member that left on purpose is no news. Where containers are scaled, there are many of them. */
 function isNotableForNode(finding: Finding): boolean {
-  return isNotable(finding) && finding.code !== 'left'
+  return isNotable(finding) && !DIAGNOSES[finding.code].isDetail
 }
 
 function nameIn(warning: Warning): string | undefined {
@@ -124,13 +119,16 @@ function nameIn(warning: Warning): string | undefined {
 function poolFinding(facts: Facts, pool: PoolFacts, cases: readonly Case[]): Finding {
   const inPool = cases.filter(one => poolsOf(one).includes(pool.name))
   const firstFindings = inPool.map(one => caseFindings(one).slice(0, 1))
-  const worstFinding = worstFirst(firstFindings).find(({ severity }) => severity !== 'ok')
-  const servers = pool.servers + missingServers(inPool).length
-  const about = {
-    ...{ facts, name: pool.name, worstFinding, hasMembers: inPool.length > 0 },
-    pool: { ...pool, servers },
+  const worst = worstFirst(firstFindings).find(({ severity }) => severity !== 'ok')
+  const about: Case = {
+    facts,
+    name: pool.name,
+    pool: { ...pool, servers: pool.servers + missingServers(inPool).length },
+    worstServer: worst && { severity: worst.severity, sentence: sentenceOf(worst) },
+    hasMembers: inPool.length > 0,
   }
-  return applyRules(POOL_RULES, about)[0] as Finding // the last rule always applies
+  const finding = applyRules(POOL_RULES, about)[0] as Finding // the last rule always applies
+  return { ...finding, worstServer: worst }
 }
 
 /** Sorts groups of findings by the severity of their first finding, the worst group first. */

@@ -1,108 +1,48 @@
-/** Lists of rules for findings. In each list, causes come before their symptoms. */
-import type { WhySeverity } from '../../api/index.ts'
-import { isBalancer as hasBalancerRole, unreadyPoolsIn } from '../../cluster/index.ts'
+/**
+ * The rules that find each diagnosis. `diagnoses/` has the row of each code.
+ * In each list, causes come before their symptoms.
+ */
+import { isBalancer as hasBalancerRole } from '../../cluster/index.ts'
 import {
   type BalancerProblem,
-  type CheckCode,
-  type Code,
   isCertificateMessage,
   isGuestRefusal,
   type Warning,
 } from '../../messages/index.ts'
-import { type Case, isAbout, lastRemoval } from './cases.ts'
-import type { MemberFacts, ServerFacts } from './facts.ts'
+import {
+  type Case,
+  FLAPS_MIN,
+  haproxyState,
+  isFlappingInHaproxy,
+  lastRemoval,
+  RECENT_MS,
+  recentDrift,
+  recentFailures,
+  refusedDrain,
+  unknownPool,
+  unreadyPool,
+} from './cases.ts'
+import { failedCheckCode } from './diagnoses/checks.ts'
+import type { Code } from './diagnoses/table.ts'
 
+/** Finds `code` in each case that meets `condition`. A function chooses the code, or none. */
 export type Rule = readonly [
-  code: Code | ((c: Case) => Code | undefined), // undefined: no finding
-  severity: WhySeverity,
+  code: Code | ((c: Case) => Code | undefined),
   condition: (c: Case) => boolean,
 ]
 
-export const RECENT_MS = 10 * 60_000
-const FLAPS_MIN = 3
 const CRASHES_MIN = 3
 /** With fewer requests, the share of errors says nothing. */
 export const REQUESTS_MIN = 20
 const ERROR_SHARE_MIN = 0.1
 
-/** Codes for HAProxy's `check_status`. Other failures get the code `check-answer`. */
-const CHECK_CODES: Readonly<Record<string, CheckCode>> = {
-  L4CON: 'refused-connection',
-  L4TOUT: 'unreachable',
-  L6RSP: 'check-tls',
-  L6TOUT: 'timeout',
-  L7STS: 'check-status',
-  L7TOUT: 'timeout',
-  PROCTOUT: 'timeout',
-  SOCKERR: 'check-socket',
-}
-/** Values of `check_status` for a check that has passed, or that has no result yet. */
-const NOT_FAILED = /^$|^UNK$|^INI$|OKC?$/
-
-/** Returns why HAProxy's checks fail, or else why the agent's own probe failed. */
-export function failedCheckCode({ server, facts }: Case): CheckCode | undefined {
-  const { check, probe } = server ?? {}
-  if (check !== undefined && !NOT_FAILED.test(check.status)) {
-    const code = CHECK_CODES[check.status] ?? 'check-answer'
-    const pool = facts.pools.find(one => one.name === server?.pool && one.balancer === server.balancer)
-    // If the check expects a certain answer, a wrong answer also ends in a timeout.
-    if (code === 'timeout' && pool?.expects !== undefined) return 'check-answer'
-    // `L4CON` is a refused connection, or another error such as "no route to host".
-    const hasOtherError = check.words !== '' && !/refused/i.test(check.words)
-    return code === 'refused-connection' && hasOtherError ? 'unreachable' : code
-  }
-  if (probe?.problem === undefined) return undefined
-  if (probe.code !== undefined) return 'check-status'
-  if (probe.failure === 'refused') return 'refused-connection'
-  return probe.failure === 'late' ? 'timeout' : 'check-answer'
-}
-
-/** Converts HAProxy's status of a server, such as `DOWN 1/2`, to a code. */
-function haproxyState({ status = '' }: Partial<ServerFacts> = {}): 'maint' | 'drain' | 'down' | 'up' {
-  if (status.startsWith('MAINT')) return 'maint'
-  if (status.startsWith('DRAIN')) return 'drain'
-  return status.startsWith('DOWN') ? 'down' : 'up'
-}
-
+/** True if Muster and HAProxy both have the server in traffic. */
 export function isServing({ server }: Case): boolean {
   return server?.state === 'ready' && haproxyState(server) === 'up'
 }
 
 function hasWarning(...codes: Warning['code'][]): (c: Case) => boolean {
   return ({ warning }) => warning !== undefined && codes.includes(warning.code)
-}
-
-/** Finds a pool that an alive member announces, but no balancer has. */
-export function unknownPool({ facts: { pools, balancer }, member }: Case): string | undefined {
-  if (member?.status !== 'alive' || pools.length === 0) return undefined
-  // A balancer knows why it has refused labels: `guest-refused`.
-  const endpoints = member.endpoints.filter(({ isLabeled }) => !isLabeled || balancer === undefined)
-  return endpoints.find(({ pool }) => !pools.some(({ name }) => name === pool))?.pool
-}
-
-/** Returns the server's last command, if it was a drain that was refused recently. */
-export function refusedDrain(c: Case) {
-  const commands = c.facts.records.filter(record => record.kind === 'command')
-  const command = commands.findLast(({ server }) => isAbout(server, c))
-  const isRefused = command?.why?.code === 'below-minimum'
-  return command !== undefined && isRefused && isRecent(c, command.at) ? command : undefined
-}
-
-export function recentFailures(c: Case): number {
-  const records = c.facts.records.filter(record => record.kind === 'member')
-  return records.filter(
-    ({ member, event, at }) => member === c.member?.name && event === 'failed' && isRecent(c, at),
-  ).length
-}
-
-function isRecent({ facts }: Case, at: string): boolean {
-  return facts.nowMs - Date.parse(at) < RECENT_MS
-}
-
-/** True if the server goes down repeatedly, and its status has changed recently. */
-export function isFlappingInHaproxy(c: Case): boolean {
-  const { downs = 0, statusAgeMs = Number.POSITIVE_INFINITY } = c.server ?? {}
-  return downs >= FLAPS_MIN && statusAgeMs < RECENT_MS
 }
 
 /** The last requests count most. Other balancers report only all requests since the server's start. */
@@ -139,13 +79,6 @@ function isWithdrawn(c: Case): boolean {
   return unreadyPool(c) !== undefined || lastRemoval(c) !== undefined
 }
 
-type Tagged = Pick<MemberFacts, 'tags'>
-
-/** Finds a pool whose tag is empty. Then the member's service for this pool is not ready. */
-export function unreadyPool({ member }: { readonly member?: Tagged | undefined }): string | undefined {
-  return unreadyPoolsIn(member?.tags ?? {})[0]
-}
-
 function isOnWrongPort({ service }: Case): boolean {
   if (service?.state !== 'starting' || service.port === undefined) return false
   // A process that listens on no port is still starting.
@@ -180,119 +113,115 @@ const isBareMember = (c: Case) =>
   c.service === undefined &&
   (c.member.name !== c.facts.node || !isBalancer(c))
 
-/** Rules for a server, its member and its service. `wished`: an operator wanted this state. */
+/** Rules for a server, its member and its service. */
 export const RULES: readonly Rule[] = [
-  ['name-clash', 'wrong', hasWarning('name-clash')],
-  ['drain-held-back', 'wrong', isDrainSuspended],
-  ['drained', 'wished', c => c.drain !== undefined && !isDrainSuspended(c)],
-  ['warning', 'wrong', hasWarning('service-rejected')],
+  ['name-clash', hasWarning('name-clash')],
+  ['drain-held-back', isDrainSuspended],
+  ['drained', c => c.drain !== undefined && !isDrainSuspended(c)],
+  ['warning', hasWarning('service-rejected')],
   // the process
-  ['quarantined', 'wrong', c => c.service?.state === 'quarantined'],
-  ['crashed', 'wrong', c => c.service?.state === 'backoff'],
-  ['frozen', 'wrong', c => c.service?.isFrozen === true],
-  ['crashed', 'wrong', c => c.service?.state === 'starting' && c.service.failure !== undefined],
-  ['wrong-port', 'wrong', isOnWrongPort],
-  ['not-ready', 'wrong', c => c.service?.state === 'starting' && !isOnWrongPort(c)],
-  ['stop-waits', 'wrong', c => c.service?.state === 'stopping' && isStopBlocked(c)],
-  ['stopping', 'wished', c => c.service?.state === 'stopping' && !isStopBlocked(c)],
-  ['stopped', 'wrong', c => c.service?.state === 'stopped'],
+  ['quarantined', c => c.service?.state === 'quarantined'],
+  ['crashed', c => c.service?.state === 'backoff'],
+  ['frozen', c => c.service?.isFrozen === true],
+  ['crashed', c => c.service?.state === 'starting' && c.service.failure !== undefined],
+  ['wrong-port', isOnWrongPort],
+  ['not-ready', c => c.service?.state === 'starting' && !isOnWrongPort(c)],
+  ['stop-waits', c => c.service?.state === 'stopping' && isStopBlocked(c)],
+  ['stopping', c => c.service?.state === 'stopping' && !isStopBlocked(c)],
+  ['stopped', c => c.service?.state === 'stopped'],
   // the member
-  ['left', 'wished', c => c.member?.status === 'left'],
-  ['key-mismatch', 'wrong', hasWarning('key-mismatch')],
-  ['partition', 'wrong', c => c.member?.status === 'failed' && isPartition(c)],
-  ['failed', 'wrong', c => c.member?.status === 'failed' && !isServing(c)],
-  ['failed-served', 'wrong', c => c.member?.status === 'failed' && isServing(c)],
-  ['flapping', 'wrong', c => c.member?.isUnstable === true],
+  ['left', c => c.member?.status === 'left'],
+  ['key-mismatch', hasWarning('key-mismatch')],
+  ['partition', c => c.member?.status === 'failed' && isPartition(c)],
+  ['failed', c => c.member?.status === 'failed' && !isServing(c)],
+  ['failed-served', c => c.member?.status === 'failed' && isServing(c)],
+  ['flapping', c => c.member?.isUnstable === true],
   // the member's tags
-  ['refused', 'wrong', c => c.server === undefined && c.member?.refused[0] !== undefined],
-  ['address-taken', 'wrong', c => c.server === undefined && c.member?.rival !== undefined],
+  ['refused', c => c.server === undefined && c.member?.refused[0] !== undefined],
+  ['address-taken', c => c.server === undefined && c.member?.rival !== undefined],
   // Without a search term, the node's own rules list these warnings.
-  ['guest-refused', 'wrong', c => isGuestRefusal(c.warning) && c.facts.searchTerm !== undefined],
-  ['no-balancer', 'wrong', lacksBalancer],
-  ['unknown-pool', 'wrong', c => c.server === undefined && unknownPool(c) !== undefined],
-  ['withdrawn', 'wrong', isWithdrawn],
+  ['guest-refused', c => isGuestRefusal(c.warning) && c.facts.searchTerm !== undefined],
+  ['no-balancer', lacksBalancer],
+  ['unknown-pool', c => c.server === undefined && unknownPool(c) !== undefined],
+  ['withdrawn', isWithdrawn],
   // HAProxy and its checks
-  ['haproxy-down', 'wrong', c => c.server?.balancer === c.facts.node && isHaproxyDown(c)],
-  ['changed-by-hand', 'wrong', isChangedByHand],
-  ['flapping', 'wrong', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
-  ['unclaimed', 'wrong', isUnclaimed],
-  ['leaving', 'wished', c => isLeaving(c) && !isPaused(c) && !isUnclaimed(c) && c.drain === undefined],
-  ['not-placed', 'wrong', c => c.server?.state === 'down' && !isPlaced(c)],
-  [failedCheckCode, 'wrong', c => c.server?.state === 'down'],
-  ['recovering', 'ok', c => isRecovering(c) && haproxyState(c.server) === 'up'],
-  ['recovering', 'wrong', c => isRecovering(c) && haproxyState(c.server) !== 'up'],
-  ['entering', 'wrong', c => c.server?.state === 'entering'],
-  ['unknown-pool', 'wrong', c => c.server !== undefined && unknownPool(c) !== undefined],
+  ['haproxy-down', c => c.server?.balancer === c.facts.node && isHaproxyDown(c)],
+  ['changed-by-hand', isChangedByHand],
+  ['flapping', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
+  ['unclaimed', isUnclaimed],
+  ['leaving', c => isLeaving(c) && !isPaused(c) && !isUnclaimed(c) && c.drain === undefined],
+  ['not-placed', c => c.server?.state === 'down' && !isPlaced(c)],
+  [failedCheckCode, c => c.server?.state === 'down'],
+  ['recovering', isRecovering],
+  ['entering', c => c.server?.state === 'entering'],
+  ['unknown-pool', c => c.server !== undefined && unknownPool(c) !== undefined],
   // servers in traffic
-  ['restarted', 'ok', c => recentRestarts(c) > 0 && !isCrashLoop(c)],
-  ['crash-loop', 'wrong', isCrashLoop],
-  ['weight-zero', 'wished', c => isReady(c) && c.server?.weight === 0], // set by the member's tag
-  ['weight-zero', 'wrong', c => isReady(c) && c.server?.weight !== 0 && c.server?.haproxyWeight === 0],
-  ['slow', 'wrong', c => c.guard?.guard === 'slow server'],
-  ['flapping', 'wrong', c => isFlappingInHaproxy(c) || recentFailures(c) >= FLAPS_MIN],
-  ['errors', 'wrong', hasErrors],
-  ['silent', 'wrong', c => c.member !== undefined && c.facts.silent.includes(c.member.name)],
-  ['drift', 'ok', c => c.server?.drift !== undefined && c.server.drift.agoMs <= RECENT_MS],
-  ['below-minimum', 'ok', c => isServing(c) && refusedDrain(c) !== undefined],
-  ['serving', 'ok', isReady],
-  ['running', 'ok', c => c.service?.state === 'ready'],
+  ['restarted', c => recentRestarts(c) > 0 && !isCrashLoop(c)],
+  ['crash-loop', isCrashLoop],
+  ['weight-zero', c => isReady(c) && (c.server?.weight === 0 || c.server?.haproxyWeight === 0)],
+  ['slow', c => c.guard?.guard === 'slow server'],
+  ['flapping', c => isFlappingInHaproxy(c) || recentFailures(c) >= FLAPS_MIN],
+  ['errors', hasErrors],
+  ['silent', c => c.member !== undefined && c.facts.silent.includes(c.member.name)],
+  ['drift', c => c.server?.drift !== undefined && c.server.drift.agoMs <= RECENT_MS],
+  ['below-minimum', c => isServing(c) && refusedDrain(c) !== undefined],
+  ['serving', isReady],
+  ['running', c => c.service?.state === 'ready'],
   // members without a known server or service
-  ['leaving', 'wished', c => isBareMember(c) && c.member?.status === 'leaving'],
-  ['balancer', 'ok', c => isBareMember(c) && isBalancer(c)],
-  ['no-pool', 'ok', c => isBareMember(c) && !isBalancer(c) && c.member?.endpoints.length === 0],
-  ['announced', 'ok', c => isBareMember(c) && !isBalancer(c) && c.member?.endpoints.length !== 0],
+  ['leaving', c => isBareMember(c) && c.member?.status === 'leaving'],
+  ['balancer', c => isBareMember(c) && isBalancer(c)],
+  ['no-pool', c => isBareMember(c) && !isBalancer(c) && c.member?.endpoints.length === 0],
+  ['announced', c => isBareMember(c) && !isBalancer(c) && c.member?.endpoints.length !== 0],
 ]
 
+/** Only the first rule that applies counts. */
 export const POOL_RULES: readonly Rule[] = [
-  ['pool-empty', 'wrong', ({ pool }) => pool?.ready === 0],
-  ['pool-below-minimum', 'wrong', ({ pool }) => pool !== undefined && pool.ready < pool.minServers],
-  ['pool-degraded', 'wrong', c => c.worstFinding?.severity === 'wrong'],
-  ['pool-degraded', 'wished', c => c.worstFinding?.severity === 'wished'],
-  ['pool-well', 'ok', () => true],
+  ['pool-empty', ({ pool }) => pool?.ready === 0],
+  ['pool-below-minimum', ({ pool }) => pool !== undefined && pool.ready < pool.minServers],
+  ['pool-degraded', c => c.worstServer !== undefined],
+  ['pool-well', () => true],
 ]
 
-/** Rules for this node, its HAProxy and its files, and for the cluster. */
+/** Rules for this node, its HAProxy and its files, and for the ring. */
 export const NODE_RULES: readonly Rule[] = [
-  ['warning', 'wrong', hasWarning('address-gone')],
-  ['name-clash', 'wrong', hasWarning('name-clash', 'name-claimed')],
-  ['haproxy-down', 'wrong', isHaproxyDown],
-  [balancerProblemCode, 'wrong', () => true], // no finding if the function returns undefined
-  ['alone', 'wrong', isAlone],
-  ['partition', 'wrong', isPartition],
-  ['mass-disappearance', 'wrong', c => c.guard?.guard === 'mass disappearance'],
-  ['key-mismatch', 'wrong', hasWarning('key-mismatch')],
-  ['warning', 'wrong', hasWarning('next-ring-key', 'next-balancer-key')],
-  ['certificate', 'wrong', c => isCertificateMessage(c.warning)],
-  ['warning', 'wrong', hasWarning('certificates-without-key', 'certificates-unshared')],
-  ['journal', 'wrong', c => c.facts.journalProblem !== undefined],
-  ['disk-full', 'wrong', hasWarning('disk-full')],
-  ['drift', 'ok', c => recentDrift(c)?.outcome === 'restored'],
-  ['drift', 'wrong', c => recentDrift(c) !== undefined && recentDrift(c)?.outcome !== 'restored'],
-  ['other-balancer', 'wrong', hasWarning('other-balancer')],
-  ['no-requests', 'wrong', hasWarning('no-requests')],
-  ['rolled-back', 'wished', hasWarning('rolled-back')],
+  ['warning', hasWarning('address-gone')],
+  ['name-clash', hasWarning('name-clash', 'name-claimed')],
+  ['haproxy-down', isHaproxyDown],
+  [balancerProblemCode, () => true],
+  ['alone', isAlone],
+  ['partition', isPartition],
+  ['mass-disappearance', c => c.guard?.guard === 'mass disappearance'],
+  ['key-mismatch', hasWarning('key-mismatch')],
+  ['warning', hasWarning('next-ring-key', 'next-balancer-key')],
+  ['certificate', c => isCertificateMessage(c.warning)],
+  ['warning', hasWarning('certificates-without-key', 'certificates-unshared')],
+  ['journal', c => c.facts.journalProblem !== undefined],
+  ['disk-full', hasWarning('disk-full')],
+  ['drift', c => recentDrift(c) !== undefined],
+  ['other-balancer', hasWarning('other-balancer')],
+  ['no-requests', hasWarning('no-requests')],
+  ['rolled-back', hasWarning('rolled-back')],
 ]
 
 /** Minor problems of this node. They are listed after the problems of servers. */
 export const NODE_MINOR_RULES: readonly Rule[] = [
-  ['requests-queue', 'wrong', hasWarning('requests-queue')],
-  ['connections-full', 'wrong', hasWarning('connections-full')],
-  ['requests-fail', 'wrong', hasWarning('requests-fail')],
-  // These name a setting or a request. They last longer than the harm, so they do not count as harm.
-  ['request-crashes', 'wished', hasWarning('request-crashes')],
-  ['request-timed-out', 'wished', hasWarning('request-timed-out')],
-  ['upload-timed-out', 'wished', hasWarning('upload-timed-out')],
-  ['answer-timed-out', 'wished', hasWarning('answer-timed-out')],
-  ['answer-refused', 'wished', hasWarning('answer-refused')],
-  ['unlisted-proxy', 'wished', hasWarning('unlisted-proxy')],
-  ['warning', 'wrong', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
-  ['guest-refused', 'wrong', c => isGuestRefusal(c.warning)],
-  ['container-labels', 'wished', hasWarning('container-labels', 'sites-without-key')],
-  ['stranger-packets', 'wished', hasWarning('stranger-packets')],
-  ['rpc-open', 'ok', hasWarning('rpc-open')],
-  ['no-ring-key', 'ok', hasWarning('no-ring-key')],
-  ['missing-setting', 'ok', c => (c.facts.balancer?.missingSettings.length ?? 0) > 0],
-  ['failed-members', 'wrong', c => c.facts.cluster.failed.length > 0 && !isPartition(c)],
+  ['requests-queue', hasWarning('requests-queue')],
+  ['connections-full', hasWarning('connections-full')],
+  ['requests-fail', hasWarning('requests-fail')],
+  ['request-crashes', hasWarning('request-crashes')],
+  ['request-timed-out', hasWarning('request-timed-out')],
+  ['upload-timed-out', hasWarning('upload-timed-out')],
+  ['answer-timed-out', hasWarning('answer-timed-out')],
+  ['answer-refused', hasWarning('answer-refused')],
+  ['unlisted-proxy', hasWarning('unlisted-proxy')],
+  ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
+  ['guest-refused', c => isGuestRefusal(c.warning)],
+  ['container-labels', hasWarning('container-labels', 'sites-without-key')],
+  ['stranger-packets', hasWarning('stranger-packets')],
+  ['rpc-open', hasWarning('rpc-open')],
+  ['no-ring-key', hasWarning('no-ring-key')],
+  ['missing-setting', c => (c.facts.balancer?.missingSettings.length ?? 0) > 0],
+  ['failed-members', c => c.facts.cluster.failed.length > 0 && !isPartition(c)],
 ]
 
 /** Returns the code of a warning about the balancer. Only such warnings have a `message`. */
@@ -300,6 +229,7 @@ function balancerProblemCode({ warning }: Case): BalancerProblem['code'] | undef
   return warning !== undefined && 'message' in warning ? warning.code : undefined
 }
 
+/** True if this node is a balancer, and its HAProxy neither works nor starts. */
 export function isHaproxyDown({ facts: { balancer } }: Case): boolean {
   return balancer !== undefined && balancer.haproxy !== 'ready' && balancer.haproxy !== 'starting'
 }
@@ -312,10 +242,4 @@ function isPartition({ facts: { cluster } }: Case): boolean {
 /** True if no address in the join list has answered, not even with another key. */
 function isAlone({ facts: { cluster } }: Case): boolean {
   return cluster.isAlone && !cluster.warnings.some(({ code }) => code === 'key-mismatch')
-}
-
-/** Returns the last change that somebody made in HAProxy by hand, if it is recent. */
-export function recentDrift({ facts }: Case) {
-  const last = facts.balancer?.drifts.at(-1)
-  return last !== undefined && last.agoMs <= RECENT_MS ? last : undefined
 }

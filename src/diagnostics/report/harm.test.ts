@@ -1,10 +1,9 @@
 import { expect, test } from 'vitest'
 import { headlineOf } from '../../api/index.ts'
-import type { Finding } from '../findings/cases.ts'
 import type { Facts } from '../findings/facts.ts'
-import { nextStepOf } from './advice.ts'
-import { HarmTracker } from './harm.ts'
-import { troublesOf, withoutEffects } from './troubles.ts'
+import { type Finding, nextStepOf } from '../findings/finding.ts'
+import { harmOf, HarmTracker, NO_HARM } from './harm.ts'
+import { mergeByHeadline, withoutSymptoms } from './headline.ts'
 import { verdictOf } from './verdict.ts'
 
 const facts = { node: 'lb', pools: [], records: [] } as unknown as Facts
@@ -47,10 +46,10 @@ function balancer() {
       })
       const pools = waiting > 0 ? ['web'] : []
       const own = tracker.judge({
-        ...{ atMs, node: 'lb', troubles: troublesOf([...causes, ...ofTraffic]) },
+        ...{ atMs, node: 'lb', findings: mergeByHeadline([...causes, ...ofTraffic]) },
         ...{ emptyPools: pools, waitingPools: pools, hasUnheardBalancer: false, newFailures: 0 },
       })
-      line = `${own.harm}: ${headlineOf(verdictOf([{ ...own, balancer: 'lb' }]))}`
+      line = `${harmOf(own)}: ${headlineOf(verdictOf([{ ...own, balancer: 'lb' }]))}`
     }
     return line
   }
@@ -120,12 +119,12 @@ test('the headline names two troubles, and servers with the same trouble togethe
 })
 
 test('while HAProxy is down, only troubles with a cause of their own need a look', () => {
-  const troubles = troublesOf([
+  const findings = mergeByHeadline([
     finding('pool-empty', 'web'),
     finding('requests-fail', 'web'),
     finding('journal', 'lb'),
   ])
-  const codes = (isDown: boolean) => withoutEffects(troubles, isDown).map(one => one.finding.code)
+  const codes = (isDown: boolean) => withoutSymptoms(findings, isDown).map(({ code }) => code)
   expect(codes(false)).toEqual(['pool-empty', 'journal'])
   expect(codes(true)).toEqual(['journal'])
 })
@@ -142,7 +141,7 @@ test('the headline says how long HAProxy was frozen, although each reading has w
   for (let atMs = 2_000; atMs <= 24_000; atMs += 2_000) tracker.addSecond(atMs, undefined, 0)
   tracker.addSecond(25_000, reading, 0)
   const own = tracker.judge({
-    ...{ atMs: 25_000, node: 'lb', troubles: [], emptyPools: [], waitingPools: [] },
+    ...{ atMs: 25_000, node: 'lb', findings: [], emptyPools: [], waitingPools: [] },
     ...{ hasUnheardBalancer: false, newFailures: 0 },
   })
   expect(verdictOf([{ ...own, balancer: 'lb' }]).trouble).toBe('No request got through for 25 s.')
@@ -151,12 +150,24 @@ test('the headline says how long HAProxy was frozen, although each reading has w
 test('the wait of a new site for its first certificate affects no user', () => {
   const tracker = new HarmTracker()
   const about = { facts, name: 'example.org', warning: { code: 'certificate-missing' } }
-  const missing = troublesOf([{ code: 'certificate', severity: 'wrong', about } as Finding])
+  const missing = mergeByHeadline([{ code: 'certificate', severity: 'wrong', about } as Finding])
   const quiet = { atMs: 1e12, node: 'lb', waitingPools: [], hasUnheardBalancer: false, newFailures: 0 }
-  const judge = (troubles: typeof missing, emptyPools: string[]) =>
-    headlineOf(verdictOf([{ ...tracker.judge({ ...quiet, troubles, emptyPools }), balancer: 'lb' }]))
+  const judge = (findings: typeof missing, emptyPools: string[]) =>
+    headlineOf(verdictOf([{ ...tracker.judge({ ...quiet, findings, emptyPools }), balancer: 'lb' }]))
   judge(missing, ['web'])
   expect(judge([], [])).toBe('All is well.')
   expect(judge(missing, [])).toContain('Browsers refuse that name.')
   expect(judge([], [])).toBe('The certificate for example.org was missing. It is over.')
+})
+
+test("another balancer's words cannot put a terminal's code into the headline", () => {
+  const hostile = {
+    ...NO_HARM,
+    effect: 'down',
+    balancer: 'lb\u001b',
+    trouble: 'a\u001b[2J',
+    detail: 'b\u202e',
+  } as const
+  const { trouble, users, detail } = verdictOf([{ ...NO_HARM, balancer: 'lb' }, hostile])
+  expect(`${trouble} ${users} ${detail}`).not.toMatch(/\p{C}/u)
 })

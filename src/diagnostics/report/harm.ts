@@ -2,27 +2,16 @@
 import type { Harm } from '../../api/index.ts'
 import { sumOf } from '../../base/index.ts'
 import type { Reading } from '../traffic/traffic-meter.ts'
-import { RECENT_MS } from '../findings/rules.ts'
+import { RECENT_MS } from '../findings/cases.ts'
+import { DIAGNOSES } from '../findings/diagnoses/table.ts'
+import { type Effect, EFFECT_CODES, EFFECTS } from '../findings/effects.ts'
+import { causeOf, effectOf } from '../findings/finding.ts'
 import { toSentence } from '../../messages/index.ts'
-import { causeOf } from './advice.ts'
 import { TrafficWatch } from './traffic-watch.ts'
-import { headlineTroubles, inSentence, type Trouble } from './troubles.ts'
+import { inHeadline, inSentence, type MergedFinding, wordsOf } from './headline.ts'
 
+/** The least harm is first. */
 export const HARMS = ['none', 'reserve', 'users'] as const
-
-/** With these effects, the harm is `users`. `unserved`: a pool is empty, and its requests have waited or failed. */
-const USERS_EFFECTS = ['down', 'waiting', 'unserved', 'expired', 'silent'] as const
-/** `idle`: a pool is empty, but no request has come. `unsure`: another balancer is not heard. */
-const HARMLESS_EFFECTS = ['idle', 'unsure', 'slow', 'none'] as const
-/** The effects of a trouble on users. The worst is first. */
-export const EFFECTS = [
-  ...USERS_EFFECTS,
-  'failing',
-  'queue',
-  'no-certificate',
-  ...HARMLESS_EFFECTS,
-] as const
-export type Effect = (typeof EFFECTS)[number]
 
 /** The effects on users during one incident, as numbers. */
 interface Tally {
@@ -30,12 +19,11 @@ interface Tally {
   waitedSeconds: number
   downSeconds: number
   /** Also true for effects that cannot be counted, such as an expired certificate. */
-  wasFelt: boolean
+  didUsersNotice: boolean
 }
 
-/** The harm on one balancer. With `none`, the other fields describe the last ten minutes. */
+/** The harm on one balancer. With the effect `none`, the other fields describe the last ten minutes. */
 export interface BalancerHarm extends Readonly<Tally> {
-  readonly harm: Harm
   readonly effect: Effect
   /** For example `web-2 crashed`. Empty if there was no trouble. */
   readonly trouble: string
@@ -45,20 +33,21 @@ export interface BalancerHarm extends Readonly<Tally> {
   readonly untilMs?: number | undefined
 }
 
-const NO_TALLY: Tally = { failed: 0, waitedSeconds: 0, downSeconds: 0, wasFelt: false }
+const NO_TALLY: Tally = { failed: 0, waitedSeconds: 0, downSeconds: 0, didUsersNotice: false }
 export const NO_HARM: BalancerHarm = {
-  harm: 'none',
   effect: 'none',
   trouble: '',
   detail: '',
   ...NO_TALLY,
 }
 
+/** The state of a balancer at one time. */
 export interface Observed {
   /** Wall clock time. */
   readonly atMs: number
   readonly node: string
-  readonly troubles: readonly Trouble[]
+  /** The findings that need a look. */
+  readonly findings: readonly MergedFinding[]
   readonly emptyPools: readonly string[]
   /** Pools in which requests wait now, because no server is up. */
   readonly waitingPools: readonly string[]
@@ -128,35 +117,33 @@ export class HarmTracker {
     tally.failed += failed
     tally.waitedSeconds += Number(hasWaited)
     tally.downSeconds += downSeconds
-    tally.wasFelt = true
+    tally.didUsersNotice = true
     return true
   }
 
   judge(observed: Observed): BalancerHarm {
-    const { atMs, node, troubles, emptyPools, waitingPools, newFailures } = observed
-    if (troubles.length === 0 && !this.#isDown) return this.#afterIncidents(atMs)
+    const { atMs, node, findings, emptyPools, waitingPools, newFailures } = observed
+    if (findings.length === 0 && !this.#isDown) return this.#afterIncidents(atMs)
     const incident = this.#openIncident(atMs)
-    const cause = troubles.find(({ isVague }) => !isVague)
+    const cause = findings.find(({ code }) => !DIAGNOSES[code].isVague)
     // A server that crashes also has errors for some seconds. So errors never replace a known cause.
-    if (cause !== undefined && (incident.cause === undefined || cause.finding.code !== 'errors'))
-      incident.cause = { words: cause.pastWords, detail: causeOf(cause.finding) }
+    if (cause !== undefined && (incident.cause === undefined || cause.code !== 'errors'))
+      incident.cause = { words: wordsOf(cause, 'past'), detail: causeOf(cause) }
     if (this.#isDown) incident.cause = { words: `HAProxy on ${node} was down`, detail: '' }
     if (this.traffic.failingPools().length > 0) {
-      const erring = troubles.find(({ finding }) => finding.code === 'errors')
-      incident.failureCause = erring?.pastWords ?? incident.cause?.words
+      const erring = findings.find(({ code }) => code === 'errors')
+      incident.failureCause = erring === undefined ? incident.cause?.words : wordsOf(erring, 'past')
     }
     const unserved = [...incident.unservedPools, ...waitingPools, ...this.traffic.failingPools()]
     incident.unservedPools = emptyPools.filter(pool => unserved.includes(pool))
     const effect = this.#effectOf(observed, incident)
     const { sinceMs, tally } = incident
-    tally.wasFelt ||= !HARMLESS_EFFECTS.some(one => one === effect)
-    const harm =
-      USERS_EFFECTS.some(one => one === effect) || this.traffic.failsOften() ? 'users' : 'reserve'
+    tally.didUsersNotice ||= !EFFECTS[effect].isUnnoticed
     const { trouble, detail: causeText } = this.#describe(observed, incident)
     // Waiting requests have not failed yet, so the share would look too small.
-    const share = effect === 'failing' ? shareText(this.traffic.failedShare()) : ''
+    const share = isFailing(effect) ? shareText(this.traffic.failedShare()) : ''
     const detail = [share, causeText, effect === 'expired' && UNCOUNTED].filter(Boolean).join(' ')
-    return { harm, effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
+    return { effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
   }
 
   /** Counts time, not readings: with a frozen HAProxy, each reading waits for its timeout. */
@@ -185,8 +172,8 @@ export class HarmTracker {
     const last = this.#incidents.at(-1)
     if (last !== undefined) last.untilMs ??= atMs
     this.#incidents = this.#incidents.filter(({ untilMs = atMs }) => atMs - untilMs < RECENT_MS)
-    const felt = this.#incidents.filter(({ tally }) => tally.wasFelt)
-    const shown = felt.length > 0 ? felt : this.#incidents.filter(({ cause }) => cause).slice(-1)
+    const noticed = this.#incidents.filter(({ tally }) => tally.didUsersNotice)
+    const shown = noticed.length > 0 ? noticed : this.#incidents.filter(({ cause }) => cause).slice(-1)
     const tallies = shown.map(({ tally }) => tally)
     return {
       ...NO_HARM,
@@ -196,53 +183,60 @@ export class HarmTracker {
       failed: sumOf(tallies, 'failed'),
       waitedSeconds: sumOf(tallies, 'waitedSeconds'),
       downSeconds: sumOf(tallies, 'downSeconds'),
-      wasFelt: felt.length > 0,
+      didUsersNotice: noticed.length > 0,
     }
   }
 
   #describe(
-    { node, troubles }: Observed,
+    { node, findings }: Observed,
     { cause }: Incident,
   ): Pick<BalancerHarm, 'trouble' | 'detail'> {
-    const [first, second] = headlineTroubles(troubles, this.#isDown)
-    const detail = first === undefined ? '' : causeOf(first.finding)
+    const [first, second] = inHeadline(findings, this.#isDown)
+    const detail = first === undefined ? '' : causeOf(first)
     if (this.#isDown || first === undefined) return { trouble: `HAProxy on ${node} is down`, detail }
     // The cause of failed requests can be over already.
-    if (first.finding.code === 'requests-fail' && cause !== undefined)
+    if (first.code === 'requests-fail' && cause !== undefined)
       return { trouble: cause.words, detail: cause.detail }
-    const more = second === undefined ? '' : `, and ${inSentence(second.words)}`
+    const more = second === undefined ? '' : `, and ${inSentence(wordsOf(second, 'present'))}`
     // A request that crashes servers is the cause of the cause.
     const request = this.traffic.warnings().find(({ code }) => code === 'request-crashes')
     const suspect =
-      request !== undefined && first.finding.code.startsWith('crash') ? ` ${toSentence(request)}.` : ''
-    return { trouble: `${first.words}${more}`, detail: `${detail}${suspect}` }
+      request !== undefined && first.code.startsWith('crash') ? ` ${toSentence(request)}.` : ''
+    return { trouble: `${wordsOf(first, 'present')}${more}`, detail: `${detail}${suspect}` }
   }
 
+  /** Returns the worst effect: of those that the traffic shows, and those in the rows of the findings. */
   #effectOf(observed: Observed, { unservedPools }: Incident): Effect {
-    const has = (code: string) =>
-      observed.troubles.some(({ finding }) => finding.about.warning?.code === code)
-    const conditions: Readonly<Record<Effect, boolean>> = {
-      down: this.#isDown,
-      waiting: observed.waitingPools.length > 0,
-      unserved: unservedPools.length > 0,
-      expired: has('certificate-expired'),
-      silent: has('no-requests'),
-      failing: has('requests-fail') || observed.newFailures > 0,
-      queue: has('requests-queue'),
+    const { findings, emptyPools, waitingPools, newFailures, hasUnheardBalancer } = observed
+    const effects = new Set(findings.map(effectOf))
+    if (this.#isDown) effects.add('down')
+    if (waitingPools.length > 0) effects.add('waiting')
+    if (unservedPools.length > 0) effects.add('unserved')
+    if (this.traffic.failsOften()) effects.add('failing-often')
+    if (newFailures > 0) effects.add('failing')
+    if (hasUnheardBalancer) effects.add('unsure')
+    if (emptyPools.length > 0) {
+      effects.add('idle')
       // A new site waits for its first certificate and its first server. It has no users yet.
-      'no-certificate': has('certificate-missing') && observed.emptyPools.length === 0,
-      idle: observed.emptyPools.length > 0,
-      unsure: observed.hasUnheardBalancer,
-      slow: observed.troubles.some(({ finding }) => finding.code === 'slow'),
-      none: true,
+      effects.delete('no-certificate')
     }
-    return EFFECTS.find(effect => conditions[effect]) ?? 'none'
+    return EFFECT_CODES.find(effect => effects.has(effect)) ?? 'unaffected'
   }
 }
 
+/** Returns the harm that follows from a balancer's effect on users. */
+export function harmOf({ effect }: Pick<BalancerHarm, 'effect'>): Harm {
+  return EFFECTS[effect].harm
+}
+
 /** Returns 0 for `none`, 1 for `reserve` and 2 for `users`. */
-export function rankOf({ harm }: { readonly harm: Harm }): number {
+export function rankOf(harm: Harm): number {
   return HARMS.indexOf(harm)
+}
+
+/** True if failed requests are the worst effect. */
+export function isFailing(effect: Effect): boolean {
+  return effect === 'failing' || effect === 'failing-often'
 }
 
 /** A request can begin in one second and fail in the next. So "all" begins a little below 1. */

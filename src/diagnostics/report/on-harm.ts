@@ -63,7 +63,7 @@ export class OnHarm {
   /** Call this each second. */
   update(verdict: Verdict): void {
     const nowMs = this.#deps.clock.nowMs()
-    const sign = Math.sign(rankOf(verdict) - rankOf({ harm: this.#told }))
+    const sign = Math.sign(rankOf(verdict.harm) - rankOf(this.#told))
     const isDip = this.#change.sign > 0 && nowMs - this.#change.lastMs <= DIP_MS_MAX
     if (sign === this.#change.sign) this.#change.lastMs = nowMs
     else if (isDip) return

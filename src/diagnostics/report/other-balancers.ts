@@ -14,8 +14,9 @@ import {
 } from '../../codec/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import { answerQuery, askBalancers, balancersIn, otherBalancers } from '../../cluster/index.ts'
-import { RECENT_MS } from '../findings/rules.ts'
-import { type BalancerHarm, EFFECTS, HARMS } from './harm.ts'
+import { RECENT_MS } from '../findings/cases.ts'
+import { EFFECT_CODES } from '../findings/effects.ts'
+import type { BalancerHarm } from './harm.ts'
 import { type NamedHarm, verdictOf } from './verdict.ts'
 
 interface Deps {
@@ -29,8 +30,7 @@ export type HarmMessage = NamedHarm & { readonly rate: number }
 /** On the wire, `sinceMs` and `untilMs` are ages, because the clocks of two hosts may differ. */
 const MESSAGE = row({
   balancer: text(128),
-  harm: oneOf(HARMS),
-  effect: oneOf(EFFECTS),
+  effect: oneOf(EFFECT_CODES),
   trouble: text(160),
   detail: text(240),
   sinceMs: optional(count(), -1),
@@ -38,7 +38,7 @@ const MESSAGE = row({
   failed: count(),
   waitedSeconds: count(),
   downSeconds: count(),
-  wasFelt: flag,
+  didUsersNotice: flag,
   rate: count(),
 })
 
@@ -77,7 +77,7 @@ export class OtherBalancers {
     for (const name of this.#heard.keys()) if (!alive.includes(name)) this.#heard.delete(name)
     return [...this.#heard.values()]
       .filter(({ message, atMs }) => {
-        const validMs = message.harm === 'none' ? RECENT_MS : VALID_MS
+        const validMs = message.effect === 'none' ? RECENT_MS : VALID_MS
         return clock.nowMs() - atMs < (ageMsMax ?? validMs)
       })
       .map(({ message }) => message)
@@ -88,7 +88,7 @@ export class OtherBalancers {
     const { serf, clock } = this.#deps
     const others = otherBalancers(serf)
     const key = JSON.stringify([others, { ...own, rate: 0, detail: '' }])
-    const repeatMs = own.harm === 'none' ? Number.POSITIVE_INFINITY : REPEAT_MS
+    const repeatMs = own.effect === 'none' ? Number.POSITIVE_INFINITY : REPEAT_MS
     const pauseMs = needsRates ? WATCHED_MS : repeatMs
     if (others.length === 0 || (key === this.#sent.key && clock.nowMs() - this.#sent.atMs < pauseMs))
       return
@@ -100,7 +100,7 @@ export class OtherBalancers {
     if (message === undefined || !otherBalancers(this.#deps.serf).includes(message.balancer)) return
     const before = this.#heard.get(message.balancer)?.message
     this.#heard.set(message.balancer, { message, atMs: this.#deps.clock.nowMs() })
-    if (message.harm !== 'none' || before?.harm !== 'none') this.#onChange()
+    if (message.effect !== 'none' || before?.effect !== 'none') this.#onChange()
   }
 }
 

@@ -1,4 +1,4 @@
-/** Makes the parts of the site's report from the facts and findings of `muster doctor`. */
+/** Makes the parts of the report from the facts and findings of `muster doctor`. */
 import type {
   ReportBalancer,
   ReportJob,
@@ -9,28 +9,16 @@ import type {
 import { formatAddress, formatCount, groupBy, parseHostPort } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
-import { type Case, type Finding, makeCases, poolsOf } from '../findings/cases.ts'
+import { type CertificateMessage, joinNames } from '../../messages/index.ts'
+import { type Case, makeCases, poolsOf } from '../findings/cases.ts'
+import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import type { DrainFacts, Facts } from '../findings/facts.ts'
+import { type Finding, isStarting, sentenceOf } from '../findings/finding.ts'
 import { caseFindings } from '../findings/findings.ts'
-import { sentenceOf } from '../findings/sentence.ts'
-import { type CertificateMessage, type Code, joinNames } from '../../messages/index.ts'
-import type { HarmMessage } from './other-balancers.ts'
-import { byName, isStarting, noteOf, type Trouble } from './troubles.ts'
+import { byName, noteOf } from './headline.ts'
+import type { NamedHarm } from './verdict.ts'
 
 const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
-
-/** The words in the balancer's box, for troubles of the balancer itself. */
-const OWN_PROBLEMS: Readonly<Partial<Record<Code, string>>> = {
-  partition: 'does not hear agents',
-  alone: 'is alone',
-  disk: 'cannot write',
-  'disk-full': 'cannot write',
-  journal: 'cannot write',
-  certificate: 'certificate trouble',
-  template: 'invalid configuration',
-  'config-refused': 'invalid configuration',
-  'config-invalid': 'invalid configuration',
-}
 
 /** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
 export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): ReportPool[] {
@@ -78,7 +66,7 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
   const state = stateOf(about)
   const sessions = server?.traffic?.sessions ?? 0
   const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
-  const calmNote = state === 'ready' ? '' : `${state}${left}`
+  const stateNote = state === 'ready' ? '' : `${state}${left}`
   return {
     id: idOf(pool, about),
     name,
@@ -86,7 +74,7 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
     address: server?.address,
     state,
     needsLook: wrong !== undefined,
-    note: wrong === undefined ? calmNote : noteOf(wrong),
+    note: wrong === undefined ? stateNote : noteOf(wrong),
     sentence: notable && (notable.code === 'partition' ? unheardText(about) : sentenceOf(notable)),
     errorLine: wrong && about.service?.errorLine,
     isSlow: findings.some(({ code }) => code === 'slow') || undefined,
@@ -114,14 +102,14 @@ function whyUnreachable({ member, facts }: Case, canAskOthers: boolean): string 
 }
 
 /** Returns the `id` of the server that a finding is about. */
-export function serverOf({ about }: Finding): string | undefined {
-  const subject = about.worstFinding?.about ?? about
+export function serverOf({ about, worstServer }: Finding): string | undefined {
+  const subject = worstServer?.about ?? about
   const [pool] = poolsOf(subject)
   return pool === undefined ? undefined : idOf(pool, subject)
 }
 
 /** Names the servers that take the requests of a server that is out. */
-export function whoCarries(pools: readonly ReportPool[], id: string | undefined): string {
+export function remainingServers(pools: readonly ReportPool[], id: string | undefined): string {
   const servers = pools.find(pool =>
     pool.servers.some(one => one.id === id && one.state !== 'ready'),
   )?.servers
@@ -132,7 +120,7 @@ export function whoCarries(pools: readonly ReportPool[], id: string | undefined)
 }
 
 /** Sums up a site without trouble. */
-export function calmSummary(pools: readonly ReportPool[]): string {
+export function summaryWithoutTrouble(pools: readonly ReportPool[]): string {
   const servers = pools.flatMap(pool => pool.servers)
   const ready = servers.filter(({ state }) => state === 'ready').length
   const drained = [
@@ -147,10 +135,10 @@ export function calmSummary(pools: readonly ReportPool[]): string {
 
 export function balancersFor(
   { node, members }: Facts,
-  all: readonly HarmMessage[],
-  troubles: readonly Trouble[],
+  all: readonly NamedHarm[],
+  findings: readonly Finding[],
 ): ReportBalancer[] {
-  const [ownProblem] = troubles.flatMap(({ finding }) => OWN_PROBLEMS[finding.code] ?? [])
+  const [ownProblem] = findings.flatMap(({ code }) => DIAGNOSES[code].balancerNote ?? [])
   const others = members.filter(
     one => isBalancer(one.tags) && one.name !== node && one.status !== 'left',
   )

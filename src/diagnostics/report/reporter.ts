@@ -22,20 +22,26 @@ import type { Journal } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { Reading } from '../traffic/traffic-meter.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { Finding } from '../findings/cases.ts'
+import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import type { Facts } from '../findings/facts.ts'
+import { causeOf, type Finding, makeFinding, nextStepOf, isStarting } from '../findings/finding.ts'
 import { findingsOf } from '../findings/findings.ts'
 import type { Warning } from '../../messages/index.ts'
 import { collectFacts } from '../why/collect.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
-import { causeOf, nextStepOf } from './advice.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
-import { type BalancerHarm, HarmTracker, NO_HARM, rankOf } from './harm.ts'
+import { type BalancerHarm, harmOf, HarmTracker, NO_HARM, rankOf } from './harm.ts'
+import {
+  inHeadline,
+  mergeByHeadline,
+  type MergedFinding,
+  withoutSymptoms,
+  wordsOf,
+} from './headline.ts'
 import { OnHarm } from './on-harm.ts'
 import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
 import { Past } from './past.ts'
 import * as parts from './parts.ts'
-import { headlineTroubles, isStarting, type Trouble, troublesOf, withoutEffects } from './troubles.ts'
 import { verdictOf } from './verdict.ts'
 
 export interface ReporterDeps {
@@ -131,7 +137,7 @@ export class Reporter implements ReportBackend {
     })
   }
 
-  /** Stops judging, and says `bye` to all who watch. Only the first call counts. */
+  /** Stops updating the report, and sends the event `bye` to each open stream. Only the first call counts. */
   end(why: 'handover' | 'stop'): void {
     if (this.#bye !== undefined) return
     this.#bye = { event: 'bye', data: { why } }
@@ -170,7 +176,9 @@ export class Reporter implements ReportBackend {
 
   /** Returns what the traffic and the other balancers show. These warnings become findings. */
   warnings(): Warning[] {
-    const worse = this.#others.messages().filter(other => rankOf(other) > rankOf(this.#own))
+    const worse = this.#others
+      .messages()
+      .filter(other => rankOf(harmOf(other)) > rankOf(harmOf(this.#own)))
     const ofOthers = worse.map(
       ({ balancer, trouble }) => ({ code: 'other-balancer', balancer, trouble }) as const,
     )
@@ -208,7 +216,7 @@ export class Reporter implements ReportBackend {
     const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
     const mayChangeHeadline = this.#tracker.addSecond(this.#wallMs(), reading, otherRate)
     const areServersDue = second % this.#secondsForAllServers() === 0
-    const isQuiet = this.#own.harm === 'none' && this.#now().report.jobs.length === 0
+    const isQuiet = this.#own.effect === 'none' && this.#now().report.jobs.length === 0
     const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : areServersDue
     if (mayChangeHeadline || isPassDue) this.wake()
     if (areServersDue && reading !== undefined)
@@ -268,9 +276,9 @@ export class Reporter implements ReportBackend {
     const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
     const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
     const findings = findingsOf(facts)
-    const troubles = troublesOf(findings)
+    const merged = mergeByHeadline(findings)
     // Count failures now. Otherwise the headline could say "not affected" until the next reading.
-    const mayHaveFailures = troubles.length > 0 && !this.#tracker.isDown
+    const mayHaveFailures = merged.length > 0 && !this.#tracker.isDown
     const newFailures = mayHaveFailures
       ? await balancing.traffic.countNewFailures().catch(ignoreHaproxyError)
       : 0
@@ -279,7 +287,7 @@ export class Reporter implements ReportBackend {
     this.#own = this.#tracker.judge({
       atMs,
       node: facts.node,
-      troubles,
+      findings: merged,
       newFailures: newFailures ?? 0,
       emptyPools: facts.pools.filter(({ ready }) => ready === 0).map(({ name }) => name),
       waitingPools: [...balancing.balancer.countWaiting()]
@@ -289,12 +297,12 @@ export class Reporter implements ReportBackend {
     })
     const down = findings.filter(({ about }) => about.server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))
-    const report = this.#reportOf(facts, findings, troubles)
+    const report = this.#reportOf(facts, findings, merged)
     // Each normal start has vague troubles. They are recorded only if they last, or affect users.
     const isLasting = atMs - (this.#own.sinceMs ?? 0) >= NOTABLE_MS
-    if (report.verdict.harm !== 'reserve' || troubles.some(one => !one.isVague))
+    if (report.verdict.harm !== 'reserve' || merged.some(({ code }) => !DIAGNOSES[code].isVague))
       this.past.record(report.verdict, atMs)
-    else if (isLasting || this.#own.wasFelt) this.past.recordSeldom(report.verdict, atMs)
+    else if (isLasting || this.#own.didUsersNotice) this.past.recordSeldom(report.verdict, atMs)
     const json = JSON.stringify(report)
     if (json === this.#momentJson) return
     this.#momentJson = json
@@ -303,7 +311,11 @@ export class Reporter implements ReportBackend {
     this.#listeners.notify({ event: 'report', data: { ...this.#moment, traffic: this.#sample } })
   }
 
-  #reportOf(facts: Facts, findings: readonly Finding[], troubles: readonly Trouble[]): HealthReport {
+  #reportOf(
+    facts: Facts,
+    findings: readonly Finding[],
+    merged: readonly MergedFinding[],
+  ): HealthReport {
     const { sources, balancing, config, canAskOthers, deploys } = this.#deps
     const { node, cluster, nowMs } = facts
     const pools = parts.poolsFor(facts, balancing.status(), canAskOthers)
@@ -312,15 +324,15 @@ export class Reporter implements ReportBackend {
     const { isDown } = this.#tracker
     // The headline can also be that of another balancer.
     const isOwn = verdict.trouble === `${this.#own.trouble}.`
-    const named = isOwn ? headlineTroubles(troubles, isDown) : []
-    const finding: Finding | undefined =
+    const named = isOwn ? inHeadline(merged, isDown) : []
+    const finding =
       isOwn && isDown
-        ? { code: 'haproxy-down', severity: 'wrong', about: { facts, name: node } }
-        : (named[0]?.finding ?? findings.find(({ code }) => code === 'other-balancer'))
+        ? makeFinding('haproxy-down', { facts, name: node })
+        : (named[0] ?? findings.find(({ code }) => code === 'other-balancer'))
     const server = finding && parts.serverOf(finding)
-    const carried = finding?.code === 'pool-empty' ? '' : parts.whoCarries(pools, server)
-    const summary = verdict.harm === 'none' ? parts.calmSummary(pools) : carried
-    const problems = withoutEffects(troubles, isDown).filter(one => !named.includes(one))
+    const remaining = finding?.code === 'pool-empty' ? '' : parts.remainingServers(pools, server)
+    const summary = verdict.harm === 'none' ? parts.summaryWithoutTrouble(pools) : remaining
+    const problems = withoutSymptoms(merged, isDown).filter(problem => !named.includes(problem))
     return {
       name: config().dashboard.name,
       colour: config().dashboard.colour,
@@ -328,12 +340,12 @@ export class Reporter implements ReportBackend {
       hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
       verdict: { ...verdict, detail: `${verdict.detail} ${summary}`.trim(), server },
       next: finding === undefined || isStarting(finding) ? undefined : nextStepOf(finding),
-      problems: problems.slice(0, PROBLEMS_MAX).map(({ words, finding }) => ({
-        sentence: `${words}. ${causeOf(finding)}`,
-        server: parts.serverOf(finding),
+      problems: problems.slice(0, PROBLEMS_MAX).map(problem => ({
+        sentence: `${wordsOf(problem, 'present')}. ${causeOf(problem)}`,
+        server: parts.serverOf(problem),
       })),
       addresses: parts.addressesFor(balancing.settings()),
-      balancers: parts.balancersFor(facts, all, troubles),
+      balancers: parts.balancersFor(facts, all, merged),
       pools,
       routes: parts.routesFor(balancing.settings(), sources.certificates()),
       jobs: [...deploys(), ...parts.jobsFor(facts, findings)],

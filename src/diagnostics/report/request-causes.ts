@@ -1,7 +1,7 @@
 import { groupBy } from '../../base/index.ts'
 import type { AccessRecord } from '../../haproxy/index.ts'
 import { isAbandoned } from '../traffic/early-ends.ts'
-import { RECENT_MS } from '../findings/rules.ts'
+import { RECENT_MS } from '../findings/cases.ts'
 import type { RequestCause } from '../../messages/index.ts'
 
 const KEPT_MAX = 200

@@ -1,23 +1,15 @@
 /** Makes the headline of the site from what each balancer says of its users. */
 import type { Verdict } from '../../api/index.ts'
 import { formatAge, formatCount, sumOf } from '../../base/index.ts'
-import { type BalancerHarm, type Effect, EFFECTS, rankOf } from './harm.ts'
-import { inSentence } from './troubles.ts'
+import { say } from '../../messages/index.ts'
+import { EFFECT_CODES, EFFECTS } from '../findings/effects.ts'
+import { type BalancerHarm, harmOf, isFailing } from './harm.ts'
+import { inSentence } from './headline.ts'
 
+/** The harm on a balancer, with its name. The texts can come from another agent. */
 export type NamedHarm = BalancerHarm & { readonly balancer: string }
 
 const NOT_AFFECTED = 'Users are not affected.'
-
-/** The sentence about users for each effect. `usersText` makes the sentences for the other effects. */
-const EFFECT_SENTENCES: Readonly<Partial<Record<Effect, string>>> = {
-  waiting: 'Users are waiting.',
-  unserved: 'Users get no answer.',
-  expired: 'Browsers refuse to connect.',
-  silent: 'Users may not reach the site.',
-  queue: 'Users wait longer.',
-  idle: 'The next request will wait or fail.',
-  'no-certificate': 'Browsers refuse that name.',
-}
 
 /**
  * The balancer with the most harm gives the words. The numbers are sums for all balancers.
@@ -25,11 +17,14 @@ const EFFECT_SENTENCES: Readonly<Partial<Record<Effect, string>>> = {
  */
 export function verdictOf(all: readonly NamedHarm[]): Verdict {
   const worst = all.toSorted(worstFirst)[0] as NamedHarm
-  const { harm, trouble, sinceMs } = worst
+  const { sinceMs } = worst
+  const harm = harmOf(worst)
+  const trouble = say`${worst.trouble}`
   const affected = all.filter(({ untilMs }) => untilMs === undefined || untilMs >= (sinceMs ?? 0))
   const hasOthers = all.length > 1
   if (harm !== 'none') {
-    const detail = worst === all[0] ? worst.detail : `Seen by ${worst.balancer}. ${worst.detail}`.trim()
+    const detail =
+      worst === all[0] ? say`${worst.detail}` : say`Seen by ${worst.balancer}. ${worst.detail}`.trim()
     return {
       harm,
       trouble: `${trouble}.`,
@@ -39,7 +34,7 @@ export function verdictOf(all: readonly NamedHarm[]): Verdict {
     }
   }
   const past = trouble && `Earlier, ${inSentence(trouble)}.`
-  if (!worst.wasFelt)
+  if (!worst.didUsersNotice)
     return {
       harm,
       trouble: 'All is well.',
@@ -56,20 +51,20 @@ export function verdictOf(all: readonly NamedHarm[]): Verdict {
 }
 
 function worstFirst(a: BalancerHarm, b: BalancerHarm): number {
-  const effectRank = ({ effect }: BalancerHarm) => EFFECTS.indexOf(effect)
-  return rankOf(b) - rankOf(a) || effectRank(a) - effectRank(b) || Number(b.wasFelt) - Number(a.wasFelt)
+  const effectRank = ({ effect }: BalancerHarm) => EFFECT_CODES.indexOf(effect)
+  return effectRank(a) - effectRank(b) || Number(b.didUsersNotice) - Number(a.didUsersNotice)
 }
 
 function usersText(worst: NamedHarm, affected: readonly NamedHarm[], hasOthers: boolean): string {
   const { effect, balancer } = worst
-  if (effect === 'down') return `No request gets through${hasOthers ? ` ${balancer}` : ''}.`
+  if (effect === 'down') return say`No request gets through${hasOthers ? ` ${balancer}` : ''}.`
   const failed = sumOf(affected, 'failed')
-  const now = EFFECT_SENTENCES[effect]
+  const now = EFFECTS[effect].users
   if (now !== undefined) return failed === 0 ? now : `${now} ${formatCount(failed, 'request')} failed.`
   const tally = tallyText(affected, hasOthers)
-  if (tally !== '') return effect === 'failing' ? `${tally}.` : `${tally}, but that is over.`
+  if (tally !== '') return isFailing(effect) ? `${tally}.` : `${tally}, but that is over.`
   if (effect === 'slow') return 'No request fails, but some are slow.'
-  return effect === 'unsure' ? `Users of ${balancer} are not affected.` : NOT_AFFECTED
+  return effect === 'unsure' ? say`Users of ${balancer} are not affected.` : NOT_AFFECTED
 }
 
 /** Returns for example `Users waited for 4 s`. Empty if nothing was counted. */
@@ -80,7 +75,7 @@ function tallyText(harms: readonly NamedHarm[], hasOthers: boolean): string {
   const parts: string[] = []
   if (down !== undefined)
     parts.push(
-      `No request got through${hasOthers ? ` ${down.balancer}` : ''} for ${formatAge(down.downSeconds * 1_000)}`,
+      say`No request got through${hasOthers ? ` ${down.balancer}` : ''} for ${formatAge(down.downSeconds * 1_000)}`,
     )
   else if (waitedMs > 0) parts.push(`Users waited for ${formatAge(waitedMs)}`)
   if (failed > 0) parts.push(`${formatCount(failed, 'request')} failed`)

@@ -11,7 +11,7 @@ import {
 import type { ServerStatistics, PoolSettings, ServerStatus } from '../../haproxy/index.ts'
 import { checkReadiness, readinessOf, type ServiceStatus } from '../../supervisor/index.ts'
 import type { AgentFacts, ProbeFacts, PoolFacts, ServerFacts, ServiceFacts } from '../findings/facts.ts'
-import { RECENT_MS } from '../findings/rules.ts'
+import { RECENT_MS } from '../findings/cases.ts'
 import { toSentence } from '../../messages/index.ts'
 import type { Sources } from './sources.ts'
 import { matchesServer } from './search-term.ts'

@@ -2,7 +2,7 @@ import type { Clock, Log } from '../../base/index.ts'
 import { poolsIn } from '../../cluster/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import { type AgentFacts, isWell } from '../findings/facts.ts'
-import { unreadyPool } from '../findings/rules.ts'
+import { unreadyPool } from '../findings/cases.ts'
 import { AGENTS_MAX, askAgents, EVERYTHING } from './query.ts'
 
 interface OtherAgentsDeps {

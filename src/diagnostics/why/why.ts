@@ -1,17 +1,17 @@
 /** Answers `muster why`, `muster doctor` and the warnings of `muster status`. */
 import {
   type HistoryRecord,
-  isWarning,
   NotFoundError,
   type ServerReport,
   type WhyReport,
   type FindingReport,
 } from '../../api/index.ts'
 import { formatAddress, hintFor, parseHostPort } from '../../base/index.ts'
-import { type Case, changesIn, type Finding, makeCases, poolsOf } from '../findings/cases.ts'
+import { type Case, changesIn, lastProofOfExistence, makeCases, poolsOf } from '../findings/cases.ts'
+import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import type { Facts } from '../findings/facts.ts'
+import { type Finding, isWarning, makeFinding, sentenceOf } from '../findings/finding.ts'
 import { findingsOf, missingServers } from '../findings/findings.ts'
-import { EXISTENCE_RECORD_KINDS, sentenceOf } from '../findings/sentence.ts'
 import { collectFacts } from './collect.ts'
 import { evidenceOf } from './evidence.ts'
 import type { Sources } from './sources.ts'
@@ -40,17 +40,17 @@ export async function whyReport(sources: Sources, searchTerm: string | undefined
 
 /**
  * Finds the problems that this node can see without asking members that are well.
- * @returns `missing`: the servers that their pools should have, but do not have
+ * @returns `warnings`: the sentences that `muster status` prints. `missing`: the servers that their pools should have, but do not have
  */
 export async function quickReport(sources: Sources) {
   if (sources.balancer !== undefined) await sources.others.askUnready()
   const facts = await collectFacts(sources, undefined, { isQuick: true })
-  // The finding `missing-setting` has the severity `ok`, but is a warning.
-  const findings = findingsOf(facts).filter(one => one.severity !== 'ok' || isWarning(one))
+  const findings = findingsOf(facts).filter(finding => finding.severity !== 'ok' || isWarning(finding))
+  const warnings = findings.filter(finding => isWarning(finding) || DIAGNOSES[finding.code].isNotice)
   const missing = missingServers(makeCases(facts)).flatMap(one =>
     poolsOf(one).map(pool => ({ pool, server: missingServerReport(one) })),
   )
-  return { findings: findings.map(findingReport), missing }
+  return { findings: findings.map(findingReport), warnings: warnings.map(sentenceOf), missing }
 }
 
 /** Adds the certificate for the search term. A member can have the same name. */
@@ -59,10 +59,8 @@ function withCertificate(findings: Finding[], facts: Facts, { certificates }: So
     ({ name }) => name === facts.searchTerm?.toLowerCase() || name === facts.searchTerm,
   )
   if (warning === undefined) return findings
-  const about = { facts, name: warning.name, warning }
-  return warning.code === 'certificate-valid'
-    ? [...findings, { code: 'certificate', severity: 'ok', about }]
-    : [{ code: 'certificate', severity: 'wrong', about }, ...findings]
+  const finding = makeFinding('certificate', { facts, name: warning.name, warning })
+  return finding.severity === 'ok' ? [...findings, finding] : [finding, ...findings]
 }
 
 function missingServerReport({ name, member, service }: Case): ServerReport {
@@ -78,14 +76,20 @@ function missingServerReport({ name, member, service }: Case): ServerReport {
 
 function findingReport(finding: Finding): FindingReport {
   const { code, severity, about } = finding
-  return { code, severity, sentence: sentenceOf(finding), about: about.name }
+  return {
+    code,
+    severity,
+    isWarning: isWarning(finding),
+    sentence: sentenceOf(finding),
+    about: about.name,
+  }
 }
 
 /** Returns the finding `gone` if only the journal still contains the name. */
 function goneFinding(facts: Facts): Finding | undefined {
-  if (!facts.records.some(({ kind }) => EXISTENCE_RECORD_KINDS.has(kind))) return undefined
+  if (lastProofOfExistence(facts) === undefined) return undefined
   const name = nameInJournal(facts.searchTerm ?? '', facts.servers)
-  return { code: 'gone', severity: 'wrong', about: { facts, name } }
+  return makeFinding('gone', { facts, name })
 }
 
 function notFoundMessage(

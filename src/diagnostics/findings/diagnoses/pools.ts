@@ -1,0 +1,87 @@
+/** Diagnoses of a pool and its requests. */
+import { age, count, ifKnown, say, toSentence } from '../../../messages/index.ts'
+import type { Case } from '../cases.ts'
+import { type Diagnosis, has, type Headline, is, warningSentence } from './diagnosis.ts'
+
+export const POOL_DIAGNOSES = {
+  'pool-well': { severity: 'ok', isDetail: true, sentence: poolSummary },
+  'pool-degraded': {
+    severity: ({ worstServer }) => worstServer?.severity ?? 'wrong',
+    isDetail: true, // it repeats the finding of a server
+    sentence: about => say`${poolSummary(about)}${serverProblem(about)}`,
+  },
+  'pool-below-minimum': {
+    severity: 'wrong',
+    isVague: true,
+    sentence: about =>
+      say`${poolSummary(about)} and should have ${about.pool?.minServers} (min_servers)${serverProblem(about)}`,
+    headline: ofPool(has('too few servers')),
+  },
+  'pool-empty': {
+    severity: 'wrong',
+    isVague: true,
+    priority: 4,
+    sentence: about =>
+      say`pool ${about.name} has no server in traffic${onOtherBalancer(about)}${ifKnown`, requests wait up to ${age(about.pool?.holdMs)}`}${serverProblem(about)}`,
+    headline: ofPool(has('no server')),
+  },
+
+  'requests-fail': {
+    severity: 'wrong',
+    isVague: true,
+    effect: 'failing',
+    sentence: about => say`${warningSentence(about)}${ifKnown`. ${failureCause(about)}`}`,
+    headline: ofPool(has('errors')),
+    cause: about => failureCause(about) ?? 'No cause is known',
+    advice: () => ['See which requests fail.', 'muster logs access'],
+  },
+  'requests-queue': {
+    severity: 'wrong',
+    effect: 'queue',
+    sentence: warningSentence,
+    headline: ofPool(is('overloaded')),
+    cause: ({ name }) => say`All servers of pool ${name} have reached their max_connections`,
+    advice: () => ['Add servers, or raise max_connections.'],
+  },
+  'no-requests': {
+    severity: 'wrong',
+    priority: 5,
+    effect: 'silent',
+    sentence: warningSentence,
+    headline: { present: ['gets no requests', 'get no requests'], past: 'got no requests' },
+    cause: ({ warning }) =>
+      say`Before, ${warning?.code === 'no-requests' ? warning.rate : undefined} requests arrived each second. The end of a load test looks the same`,
+    advice: () => ['Check DNS, the firewall and the network in front of the balancers.'],
+  },
+
+  // These name a setting or a request. They last longer than the harm, so they are not `wrong`.
+  'request-crashes': { severity: 'wished', sentence: warningSentence },
+  'request-timed-out': { severity: 'wished', sentence: warningSentence },
+  'upload-timed-out': { severity: 'wished', sentence: warningSentence },
+  'answer-timed-out': { severity: 'wished', sentence: warningSentence },
+  'answer-refused': { severity: 'wished', sentence: warningSentence },
+  'unlisted-proxy': { severity: 'wished', sentence: warningSentence },
+} satisfies Record<string, Diagnosis>
+
+/** Returns for example `pool web has 1 of 2 servers in traffic`. */
+export function poolSummary(about: Case): string {
+  const { name, pool } = about
+  return say`pool ${name} has ${pool?.ready} of ${count(pool?.servers, 'server')} in traffic${onOtherBalancer(about)}`
+}
+
+function onOtherBalancer({ pool, facts }: Case): string {
+  return pool?.balancer === facts.node ? '' : ifKnown` on ${pool?.balancer}`
+}
+
+function serverProblem({ worstServer, hasMembers, pool }: Case): string {
+  if (worstServer !== undefined) return say`: ${worstServer.sentence}`
+  return hasMembers === false && pool?.servers === 0 ? ': no member announces it' : ''
+}
+
+function failureCause({ warning }: Case): string | undefined {
+  return warning?.code === 'requests-fail' && warning.cause ? toSentence(warning.cause) : undefined
+}
+
+function ofPool(headline: Headline): Headline {
+  return { ...headline, prefix: ['Pool', 'Pools'] }
+}

@@ -1,0 +1,172 @@
+/** Diagnoses of a service and its process. */
+import { age, count, ifKnown, quoteLine, say } from '../../../messages/index.ts'
+import { type Case, isWithinStartTime } from '../cases.ts'
+import {
+  type Advice,
+  type Diagnosis,
+  type Headline,
+  is,
+  nameAndTraffic,
+  shell,
+  warningSentence,
+} from './diagnosis.ts'
+
+/** A service that has been ready for this long does not keep crashing. */
+const STABLE_MS = 30_000
+
+const KEEPS_CRASHING: Headline = { present: ['keeps crashing', 'keep crashing'], past: 'kept crashing' }
+
+export const SERVICE_DIAGNOSES = {
+  running: {
+    severity: 'ok',
+    sentence: ({ name, service, facts }) => {
+      const since = say`for ${age(service?.stateAgeMs)}${ifKnown` (pid ${service?.pid})`}`
+      if (service?.pool === undefined) return say`${name} has been running ${since}; it serves no pool`
+      const unconfirmed = ifKnown`; no balancer (${facts.cluster.balancers}) has confirmed that it has this server`
+      return say`${name} has been ready ${since} and is announced for pool ${service.pool}${unconfirmed}`
+    },
+  },
+  restarted: { severity: 'ok', isEvent: true, sentence: restartedSentence },
+  crashed: {
+    severity: 'wrong',
+    isCertain: true,
+    sentence: about => {
+      const { failure, reason, stateAgeMs, restarts } = about.service ?? {}
+      if (failure)
+        return say`${theService(about)} ended: ${failure}; it was started again ${age(stateAgeMs)} ago and is not ready yet (${count(restarts, 'restart')} so far)`
+      const soFar = ifKnown` (${count(restarts || undefined, 'restart')} so far)`
+      return say`${theService(about)} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is started again${soFar}${lastOutput(about)}`
+    },
+    headline: about =>
+      failureHeadline(about) ??
+      ((about.service?.restarts ?? 0) >= 2 ? KEEPS_CRASHING : { present: 'crashed', past: 'crashed' }),
+    cause: crashCause,
+    advice: readTheLog,
+  },
+  'crash-loop': {
+    severity: 'wrong',
+    isCertain: true,
+    sentence: restartedSentence,
+    headline: about =>
+      (about.service?.stateAgeMs ?? 0) >= STABLE_MS
+        ? is('up again after many crashes')
+        : (failureHeadline(about) ?? KEEPS_CRASHING),
+    cause: crashCause,
+    advice: readTheLog,
+  },
+  quarantined: {
+    severity: 'wrong',
+    isCertain: true,
+    sentence: about =>
+      say`${theService(about)} was given up after ${count(about.service?.restarts, 'restart')}${ifKnown`: ${about.service?.reason}`}${lastOutput(about)}`,
+    headline: about =>
+      failureHeadline(about) ?? { present: 'crashed too often', past: 'crashed too often' },
+    cause: crashCause,
+    advice: readTheLog,
+  },
+  'not-ready': {
+    severity: 'wrong',
+    isVague: true,
+    sentence: about => {
+      const { probe, listens, port, stateAgeMs } = about.service ?? {}
+      const isLoopback = probe?.failure === 'refused' && listens?.includes(port ?? 0)
+      const loopback = isLoopback
+        ? say`; it listens on port ${port} only for this host, so let it listen on 0.0.0.0`
+        : ''
+      // Without a problem, the answer has come after the service's reason, and does not explain it.
+      const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
+      return say`${theService(about)} has run for ${age(stateAgeMs)} and is not ready${ifKnown`: ${whyNotReady(about)}`}${loopback}${body}${lastOutput(about)}`
+    },
+    headline: about => is(isWithinStartTime(about) ? 'starting' : 'not ready'),
+    cause: about =>
+      say`${about.name} has run for ${age(about.service?.stateAgeMs)} and is not ready${ifKnown`: ${whyNotReady(about)}`}`,
+    advice: readTheLog,
+  },
+  'wrong-port': {
+    severity: 'wrong',
+    isCertain: true,
+    sentence: about => {
+      const { port, pid, listens } = about.service ?? {}
+      return say`${theService(about)} is configured for port ${port}, and its process (pid ${pid}) listens on port ${listens}`
+    },
+    headline: {
+      present: ['listens on the wrong port', 'listen on the wrong port'],
+      past: 'listened on the wrong port',
+    },
+    cause: ({ name, service }) =>
+      say`${name} listens on port ${service?.listens}, but is configured for port ${service?.port}`,
+    advice: ({ service }) => [
+      say`Correct the port in the application, or in muster.yaml on ${service?.node}.`,
+    ],
+  },
+  frozen: {
+    severity: 'wrong',
+    isCertain: true,
+    sentence: about =>
+      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service?.pid}) is stopped by a signal or a debugger; to continue it: kill -CONT ${about.service?.pid}`,
+    headline: is('frozen'),
+    cause: ({ name }) => say`A signal or a debugger has stopped the process of ${name}`,
+    advice: ({ service }) => [
+      say`Continue the process, on ${service?.node}.`,
+      shell`kill -CONT ${service?.pid}`,
+    ],
+  },
+  stopping: {
+    severity: 'wished',
+    sentence: about =>
+      say`${theService(about)} is being drained and stopped${ifKnown` (${about.service?.reason})`}${ifKnown`, ${count(about.server?.traffic?.sessions, 'session')} left`}`,
+  },
+  'stop-waits': { severity: 'wrong', sentence: warningSentence },
+  stopped: {
+    severity: 'wrong',
+    sentence: about =>
+      say`${theService(about)} has been stopped for ${age(about.service?.stateAgeMs)}${ifKnown`: ${about.service?.reason}`}`,
+    headline: is('stopped'),
+  },
+} satisfies Record<string, Diagnosis>
+
+/** Returns for example `web-2 is not in pool web: its service app`. */
+function theService(about: Case): string {
+  return say`${nameAndTraffic(about)}: ${serviceName(about)}`
+}
+
+function serviceName({ name, service }: Case): string {
+  return service?.name === name ? 'the service' : say`its service ${service?.name}`
+}
+
+function lastOutput({ service }: Case): string {
+  return ifKnown`; its last output: ${quoteLine(service?.lastLine)}`
+}
+
+function restartedSentence(about: Case): string {
+  const { service, server } = about
+  const pause = server?.why === 'held-out' ? ifKnown` (${server.reason})` : ''
+  return say`${theService(about)} ended and was started again ${age(service?.stateAgeMs)} ago${ifKnown`: ${service?.failure}`}, ${count(service?.restarts, 'restart')} so far${pause}`
+}
+
+function whyNotReady({ service }: Case): string | undefined {
+  const { request, problem, failure, code = 0 } = service?.probe ?? {}
+  if (problem === undefined) return service?.reason
+  // If the request is to blame, the service's own reason names the setting.
+  if (code >= 400 && code < 500 && service?.reason !== undefined) return service.reason
+  return failure === 'refused' ? problem : `${request} ${problem}`
+}
+
+/** Returns the headline for an end that was no ordinary crash. */
+function failureHeadline({ service }: Case): Headline | undefined {
+  if (service?.failureCode === 'out-of-memory')
+    return { present: 'ran out of memory', past: 'ran out of memory' }
+  if (service?.failureCode !== 'ready-timeout') return undefined
+  return { present: ['does not get ready', 'do not get ready'], past: 'did not get ready' }
+}
+
+function crashCause({ name, service }: Case): string {
+  return (
+    ifKnown`The last error of ${name}: ${quoteLine(service?.errorLine)}` ||
+    say`The process of ${name} ended${ifKnown`: ${service?.failure || service?.reason}`}`
+  )
+}
+
+function readTheLog({ service }: Case): Advice {
+  return ['Read the log.', shell`muster logs ${service?.name} --everywhere`]
+}

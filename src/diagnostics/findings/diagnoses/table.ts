@@ -1,0 +1,26 @@
+/**
+ * The table of diagnoses has one row for each code. `diagnosis.ts` explains the columns.
+ * To add a diagnosis: write its row into one of these files, its rule into `../rules.ts`, and its
+ * line for users into docs/why.md. Scripts compare the codes, so a code never changes.
+ */
+import { CHECK_DIAGNOSES } from './checks.ts'
+import type { Diagnosis } from './diagnosis.ts'
+import { MEMBER_DIAGNOSES } from './members.ts'
+import { NODE_DIAGNOSES } from './node.ts'
+import { POOL_DIAGNOSES } from './pools.ts'
+import { SERVER_DIAGNOSES } from './servers.ts'
+import { SERVICE_DIAGNOSES } from './services.ts'
+
+const ROWS = {
+  ...SERVICE_DIAGNOSES,
+  ...MEMBER_DIAGNOSES,
+  ...SERVER_DIAGNOSES,
+  ...CHECK_DIAGNOSES,
+  ...POOL_DIAGNOSES,
+  ...NODE_DIAGNOSES,
+}
+
+/** The code of a diagnosis, such as `crashed`. */
+export type Code = keyof typeof ROWS
+
+export const DIAGNOSES: Readonly<Record<Code, Diagnosis>> = ROWS

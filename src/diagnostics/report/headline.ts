@@ -1,0 +1,81 @@
+/** Picks the findings that need a look, and makes the few words of a headline, such as `web-2 keeps crashing`. */
+import { groupBy } from '../../base/index.ts'
+import { joinNames, say } from '../../messages/index.ts'
+import { isOwnCertificate } from '../findings/cases.ts'
+import type { Words } from '../findings/diagnoses/diagnosis.ts'
+import { DIAGNOSES } from '../findings/diagnoses/table.ts'
+import { type Finding, headlineFor } from '../findings/finding.ts'
+
+/** With more names, a headline has only the first one. */
+const NAMES_MAX = 3
+
+/** A finding that stands for all findings with the same headline. `names` has their subjects. */
+export type MergedFinding = Finding & { readonly names: readonly string[] }
+
+/** Returns the findings that need a look, one for each headline. The most important one is first. */
+export function mergeByHeadline(findings: readonly Finding[]): MergedFinding[] {
+  const priorityOf = ({ code }: Finding) => DIAGNOSES[code].priority ?? Number.MAX_SAFE_INTEGER
+  const wrong = findings
+    .filter(({ severity, code }) => severity === 'wrong' && !DIAGNOSES[code].isRepetition)
+    .toSorted((a, b) => priorityOf(a) - priorityOf(b))
+  const groups = groupBy(wrong, finding => wordsOf({ ...finding, names: [] }, 'present'))
+  return [...groups.values()].map(group => ({
+    ...(group[0] as Finding),
+    names: [...new Set(group.map(subjectOf))].sort(byName),
+  }))
+}
+
+/** Picks the one or two findings that the headline names. */
+export function inHeadline(findings: readonly MergedFinding[], isDown: boolean): MergedFinding[] {
+  if (isDown) return findings.filter(({ code }) => code === 'haproxy-down')
+  // Failed requests are mostly the effect of another finding.
+  const causes = findings.filter(({ code }) => code !== 'requests-fail')
+  if (causes.length === 0) return [...findings]
+  // If this node is cut off, the other findings may not be real.
+  return causes.slice(0, causes[0]?.code === 'partition' ? 1 : 2)
+}
+
+/** Leaves out the findings that only follow from another one. */
+export function withoutSymptoms(findings: readonly MergedFinding[], isDown: boolean): MergedFinding[] {
+  const isBlind = isDown || findings.some(({ code }) => DIAGNOSES[code].isBlinding)
+  return findings.filter(({ code, about }) =>
+    isBlind ? DIAGNOSES[code].isCertain && about.service?.name !== 'haproxy' : code !== 'requests-fail',
+  )
+}
+
+/** Returns for example `web-1 and web-2 are frozen`, or `web-1 and web-2 were frozen`. */
+export function wordsOf(finding: MergedFinding, tense: 'present' | 'past'): string {
+  const { names } = finding
+  const { prefix, [tense]: rest } = headlineFor(finding)
+  const subject =
+    names.length > NAMES_MAX ? `${names[0]} and ${names.length - 1} more` : joinNames(names)
+  const words = say`${subject} ${formFor(rest, names.length)}`
+  return prefix === undefined ? words : `${formFor(prefix, names.length)} ${words}`
+}
+
+/** Returns the words beside a server's name, such as `keeps crashing`. */
+export function noteOf(finding: Finding): string {
+  const { note, present } = headlineFor(finding)
+  return note ?? formFor(present, 1)
+}
+
+/** Makes the words of a headline fit into the middle of a sentence. A name keeps its case. */
+export function inSentence(words: string): string {
+  return words.replace(/^(The|Pools?) /, start => start.toLowerCase())
+}
+
+/** Sorts `web-2` before `web-10`. `Intl.Collator` would add 30 ms to the start of each agent. */
+export function byName(a: string, b: string): number {
+  const padded = (name: string) => name.replace(/\d+/g, digits => digits.padStart(10, '0'))
+  return padded(a) < padded(b) ? -1 : Number(a !== b)
+}
+
+function formFor(words: Words, nameCount: number): string {
+  return typeof words === 'string' ? words : words[nameCount > 1 ? 1 : 0]
+}
+
+function subjectOf({ code, about }: Finding): string {
+  const { name, facts } = about
+  if (DIAGNOSES[code].isBlinding) return facts.node
+  return isOwnCertificate(about) ? name.slice(name.lastIndexOf('/') + 1) : name
+}
