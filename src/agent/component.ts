@@ -1,4 +1,4 @@
-import type { ApiBackend } from '../api/index.ts'
+import type { ApiBackend, Handlers } from '../api/index.ts'
 import { Scope } from '../base/index.ts'
 import type { Warning } from '../messages/index.ts'
 
@@ -7,8 +7,8 @@ export type Ending = 'stop' | 'handover'
 
 /** The things that one part adds to the agent. Its timers and sockets belong to the agent's scope. */
 export interface Component {
-  /** Answers some requests of the HTTP API. */
-  readonly api?: Partial<ApiBackend>
+  /** The handlers of some routes of the HTTP API. `api/routes.ts` lists the routes. */
+  readonly api?: Partial<Handlers>
   /** Returns the problems for `status`, `doctor` and the dashboard. */
   warnings?(): readonly Warning[]
   /** Runs before the services are drained and this node leaves the ring. Can be called twice. */
@@ -30,11 +30,12 @@ export class Components {
   }
 
   /** Lets the API answer. Call it when the last component with `api` has been added. */
-  openApi(): void {
-    this.#backend = Object.assign({}, ...this.#all.map(({ api }) => api))
+  openApi(node: string, askNode: ApiBackend['askNode']): void {
+    const handlers: Partial<Handlers> = Object.assign({}, ...this.#all.map(({ api }) => api))
+    this.#backend = { node, askNode, handlers }
   }
 
-  /** Returns the answers of all components. Undefined while the agent starts. */
+  /** Returns the handlers of all components. Undefined while the agent starts. */
   backend(): ApiBackend | undefined {
     return this.#backend
   }

@@ -4,7 +4,7 @@ import {
   type ApiBackend,
   ApiListenError,
   type AuditRecord,
-  type KeyCommands,
+  type Handlers,
   type NewKey,
   NotFoundError,
   RefusedError,
@@ -88,12 +88,12 @@ export class Dashboard {
   }
 
   /** Lasting keys and revocations are recorded. An operator's link is not, only what is done with it. */
-  commands(serf: Engine, balancing: Balancing | undefined): KeyCommands {
+  handlers(serf: Engine, balancing: Balancing | undefined): Partial<Handlers> {
     const keys = this.#keys
     const record = (actor: string, flags: string) =>
       this.#record({ actor, command: `dashboard ${flags}`, outcome: 'done' })
     return {
-      add: async (role, user) => {
+      'POST /v1/keys': async ({ role, user }) => {
         const { problems, ...places } = await this.#places(role, serf, balancing)
         const key = await keys.add(role, user)
         if (role !== 'operator') record(user, role === 'viewer' ? '--view' : '--metrics')
@@ -105,14 +105,14 @@ export class Dashboard {
           problems: keys.isSaved ? problems : [...problems, NOT_SAVED],
         }
       },
-      list: () => keys.list(),
-      revoke: async (which, user) => {
+      'GET /v1/keys': () => ({ keys: keys.list() }),
+      'DELETE /v1/keys': async ({ which, user }) => {
         const revoked = await keys.revoke(which)
         if (revoked.length === 0)
           throw new NotFoundError('no key has this id or user; see: muster dashboard --list')
         record(user, `--revoke ${which}`)
         if (!keys.isSaved) throw new RefusedError(NOT_REVOKED_ON_DISK)
-        return revoked
+        return { keys: revoked }
       },
     }
   }

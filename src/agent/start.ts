@@ -73,7 +73,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   followLabelRoutes(node, { routes, containers, configuring, peers })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })
   await listenForRpc(node, agent)
-  components.openApi()
+  components.openApi(node.node, peers.askNode)
 
   // Work in the background.
   joinRing(node, agent, balancing)

@@ -80,7 +80,7 @@ const HANDLERS: Partial<Handlers> = {
 
 function backendWith(handlers: Partial<Handlers> = {}): ApiBackend {
   const askNode = () => Promise.reject(new Error('not here'))
-  return { node: 'lb', askNode, handlers: { ...HANDLERS, ...handlers } } as unknown as ApiBackend
+  return { node: 'lb', askNode, handlers: { ...HANDLERS, ...handlers } }
 }
 
 function serve(handlers?: Partial<Handlers>): Promise<AsyncDisposable> {

@@ -49,6 +49,19 @@ export type Handlers = {
   ) => ResultOf<E> | Promise<ResultOf<E>>
 }
 
+/** What the servers need of an agent that has started. */
+export interface ApiBackend {
+  /** The name of this node. */
+  readonly node: string
+  /**
+   * Sends a request to another node's agent.
+   * @throws NotFoundError, RefusedError, PeerUnreachableError
+   */
+  readonly askNode: (node: string, request: RawRequest) => Promise<RawAnswer>
+  /** A route without a handler is answered with the status 404. */
+  readonly handlers: Partial<Handlers>
+}
+
 export interface Sender {
   /** The address of another agent. Undefined for all other callers. */
   readonly ip?: string | undefined

@@ -6,10 +6,10 @@
 export { HISTORY_KINDS } from './answers/constants.ts'
 export type * from './answers/index.ts'
 export type { AuditRecord } from './audit.ts'
-export type * from './backend.ts'
 export { apiRequest, rpcSocketOf } from './drivers/client.ts'
 export type {
   AnswerOf,
+  ApiBackend,
   ClientRequestOf,
   Endpoint,
   EndpointFor,

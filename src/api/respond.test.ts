@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { silentLog } from '../base/index.ts'
-import type { ApiBackend } from './backend.ts'
+import type { ApiBackend } from './endpoints.ts'
 import { respond } from './respond.ts'
 import { routeOf } from './routes.ts'
 

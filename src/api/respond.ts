@@ -1,7 +1,6 @@
 import type * as z from 'zod'
 import { hasCode, type Log, messageOf, MusterError } from '../base/index.ts'
-import { type ApiBackend, handlersOf } from './backend.ts'
-import type { RawAnswer, Sender } from './endpoints.ts'
+import type { ApiBackend, RawAnswer, Sender } from './endpoints.ts'
 import { ApiResponseError, NotFoundError, RefusedError } from './errors.ts'
 import type { Route } from './route.ts'
 
@@ -59,7 +58,7 @@ export function errorAnswer(status: number, error: string): RawAnswer {
 
 async function handle(route: Route, request: Received, backend: ApiBackend): Promise<unknown> {
   const { method, path, query, ip } = request
-  const handlers = handlersOf(backend) as Readonly<Record<string, Handler | undefined>>
+  const handlers = backend.handlers as Readonly<Record<string, Handler | undefined>>
   const handler = handlers[`${method} ${path}`]
   if (handler === undefined)
     throw new NotFoundError(

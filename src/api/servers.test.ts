@@ -33,7 +33,7 @@ function backendOf(node: string): ApiBackend {
     Object.keys(ROUTES).map(endpoint => [endpoint, handlerOf(endpoint)]),
   )
   const askNode = (name: string, raw: RawRequest) => askPeer(name, peer, { keys: [RING_KEY] }, raw)
-  return { node, askNode, handlers } as unknown as ApiBackend
+  return { node, askNode, handlers }
 }
 
 beforeAll(async () => {

@@ -5,13 +5,7 @@ import { delimiter, join } from 'node:path'
 import { Writable } from 'node:stream'
 import { expect, test, vi } from 'vitest'
 import { parse } from 'yaml'
-import {
-  ApiResponseError,
-  type ApiBackend,
-  type DrainRequest,
-  type LogQuery,
-  NotFoundError,
-} from '../api/index.ts'
+import { ApiResponseError, type ApiBackend, type RequestOf, NotFoundError } from '../api/index.ts'
 import { startApi } from '../api/server.ts'
 import { silentLog } from '../base/index.ts'
 import { checkCommand, withTwoDashes } from './options/arguments.ts'
@@ -123,11 +117,16 @@ test('wrong usage gives exit status 2, a missing agent 3, and other errors 1', (
   ).toEqual([2, 3, 1])
 })
 
+/** Returns the agent of web-1. `routes` has its handlers, whose answers need not be complete, and `askNode`. */
+function backendOf(routes: object): ApiBackend {
+  return { node: 'web-1', askNode: expect.unreachable, handlers: routes, ...routes }
+}
+
 test('commands wait for an agent that is starting', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const socket = join(directory, 'a.sock')
   let asked = 0
-  const backend = () => (++asked < 3 ? undefined : ({} as ApiBackend))
+  const backend = () => (++asked < 3 ? undefined : backendOf({ 'GET /v1/version': () => ({}) }))
   const api = await startApi({ socketPath: socket }, { log: silentLog, backend })
   expect(await waitForAgent({ socket })).toBe(true)
   await api[Symbol.asyncDispose]()
@@ -156,7 +155,7 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
   try {
     await using _api = await startApi(
       { socketPath },
-      { log: silentLog, backend: () => routes as ApiBackend },
+      { log: silentLog, backend: () => backendOf(routes) },
     )
     await run(socketPath)
     const textOf = (calls: readonly (readonly unknown[])[]) =>
@@ -174,7 +173,7 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
 }
 
 test('an empty list of generations gives a message and no error', async () => {
-  const none = { configuring: { generations: () => [] } }
+  const none = { 'GET /v1/generations': () => ({ generations: [] }) }
   expect(await toldBy(none, socket => runRollback({ list: true, socket }, undefined))).toEqual({
     stderr: 'this node has no earlier configuration of a balancer\n',
     ...{ stdout: '', exit: 0 },
@@ -182,7 +181,7 @@ test('an empty list of generations gives a message and no error', async () => {
 })
 
 test('an incomplete list of drains says that it is incomplete', async () => {
-  const drains = { drains: async () => ({ drains: [], more: true, silent: [] }) }
+  const drains = { 'GET /v1/drains': async () => ({ drains: [], more: true, silent: [] }) }
   const list = await toldBy(drains, socket => runDrain({ socket, wait: true }, undefined))
   expect(list.stderr).toContain('drains shown; for one server: muster drain --list SERVER')
   const json = await toldBy(drains, socket =>
@@ -194,8 +193,10 @@ test('an incomplete list of drains says that it is incomplete', async () => {
 test('drain says what to do with a server that only the template lists', async () => {
   const staticServers = [{ name: 'web2', address: '10.0.0.12:8080', state: 'ready' }]
   const routes = {
-    drain: () => Promise.reject(new NotFoundError('no server is called that')),
-    status: async () => ({ balancer: { pools: [{ name: 'web', servers: [], staticServers }] } }),
+    'POST /v1/drain': () => Promise.reject(new NotFoundError('no server is called that')),
+    'GET /v1/status': async () => ({
+      balancer: { pools: [{ name: 'web', servers: [], staticServers }] },
+    }),
   }
   const drain = (server: string) => toldBy(routes, socket => runDrain({ socket, wait: false }, server))
   await expect(drain('web2')).rejects.toThrow('remove its line from the template')
@@ -205,8 +206,8 @@ test('drain says what to do with a server that only the template lists', async (
 test('an empty access log says whether the template lacks the lines for it', async () => {
   const emptyLog = (lacksAccessLog: boolean) => {
     const routes = {
-      logs: async () => ({ lines: [], next: '', more: false }),
-      status: async () => ({ balancer: { pools: [], lacksAccessLog } }),
+      'GET /v1/logs': async () => ({ lines: [], next: '', more: false }),
+      'GET /v1/status': async () => ({ balancer: { pools: [], lacksAccessLog } }),
     }
     return toldBy(routes, socket => runLogs('access', { socket }))
   }
@@ -256,13 +257,13 @@ test('logs prints all lines into a pipe, and the newest 100 on a terminal', asyn
   const lines = Array.from({ length: 101 }, (_, number) => {
     return { at: '2026-11-21T12:00:00.000Z', service: 'web', line: `line ${number}` }
   })
-  const logs = async ({ last = lines.length }: LogQuery) => {
+  const logs = async ({ last = lines.length }: RequestOf<'GET /v1/logs'>) => {
     return { lines: lines.slice(-last), next: '', more: false }
   }
   const { isTTY } = process.stdout
   const countOn = async (isTerminal: boolean) => {
     process.stdout.isTTY = isTerminal
-    const { stdout } = await toldBy({ logs }, socket => runLogs('web', { socket }))
+    const { stdout } = await toldBy({ 'GET /v1/logs': logs }, socket => runLogs('web', { socket }))
     return stdout.match(/line/g)?.length
   }
   const counts = [await countOn(false), await countOn(true)]
@@ -278,7 +279,7 @@ test('logs --everywhere names hosts that have failed or left', async () => {
   ]
   const lines = [{ at: '2026-11-21T12:00:00.000Z', service: 'web', line: 'hello' }]
   const logs = async () => ({ lines, next: '', more: false })
-  const told = await toldBy({ node: 'web-1', members: async () => members, logs }, socket =>
+  const told = await toldBy({ 'GET /v1/members': () => ({ members }), 'GET /v1/logs': logs }, socket =>
     runLogs('web', { socket, everywhere: true }),
   )
   expect(told.stdout).toMatch(/web-1 {2}hello\n$/)
@@ -297,12 +298,13 @@ test('restart --everywhere names and drains the dead hosts of the pool, which ke
   ]
   const drained: string[] = []
   const routes = {
-    node: 'web-1',
-    members: async () => members,
-    status: async () => ({ services: [{ name: 'web', state: 'ready', pool: 'web' }] }),
-    restart: async () => undefined,
-    rollout: async () => ({ ...DRAINED, service: 'web', state: 'done', output: [] }),
-    drain: async ({ server, pool }: DrainRequest) => ({ length: drained.push(`${pool}/${server}`) }),
+    'GET /v1/members': () => ({ members }),
+    'GET /v1/status': async () => ({ services: [{ name: 'web', state: 'ready', pool: 'web' }] }),
+    'POST /v1/restart': () => ({}),
+    'GET /v1/rollout': async () => ({ ...DRAINED, service: 'web', state: 'done', output: [] }),
+    'POST /v1/drain': async ({ server, pool }: RequestOf<'POST /v1/drain'>) => ({
+      length: drained.push(`${pool}/${server}`),
+    }),
   }
   const told = await toldBy(routes, socket =>
     runRestart({ socket, everywhere: true, wait: true }, 'web'),
@@ -320,14 +322,15 @@ test('restart --everywhere also restarts a host that comes back meanwhile', asyn
   const done = { ...DRAINED, service: 'web', state: 'done', output: [] }
   let asked = 0
   const routes = {
-    node: 'web-1',
-    members: async () => [
-      { name: 'web-1', status: 'alive', tags },
-      { name: 'web-2', status: asked++ === 0 ? 'failed' : 'alive', tags },
-    ],
-    status: async () => status,
-    restart: async () => undefined,
-    rollout: async () => done,
+    'GET /v1/members': () => ({
+      members: [
+        { name: 'web-1', status: 'alive', tags },
+        { name: 'web-2', status: asked++ === 0 ? 'failed' : 'alive', tags },
+      ],
+    }),
+    'GET /v1/status': async () => status,
+    'POST /v1/restart': () => ({}),
+    'GET /v1/rollout': async () => done,
     askNode: async (_: string, { path }: { path: string }) => {
       return { status: 200, body: path.startsWith('/v1/rollout') ? done : status }
     },
@@ -344,12 +347,13 @@ test('Ctrl-C while the first host is watched does not say that its restart goes 
   const status = { services: [{ name: 'web', state: 'ready' }] }
   let asked = 0
   const routes = {
-    node: 'web-1',
-    members: async () => ['web-1', 'web-2'].map(name => ({ name, status: 'alive', tags: {} })),
-    status: async () => status,
+    'GET /v1/members': () => ({
+      members: ['web-1', 'web-2'].map(name => ({ name, status: 'alive', tags: {} })),
+    }),
+    'GET /v1/status': async () => status,
     askNode: async () => ({ status: 200, body: status }), // of web-2
-    restart: async () => undefined,
-    rollout: async () => {
+    'POST /v1/restart': () => ({}),
+    'GET /v1/rollout': async () => {
       if (++asked === 2) process.emit('SIGINT')
       return done
     },
@@ -366,11 +370,10 @@ test('restart --everywhere also watches the only host, and fails if the new vers
     { state: 'failed', sentence: 'exit status 1: "Error: no database"' },
   ]
   const routes = {
-    node: 'web-1',
-    members: async () => [{ name: 'web-1', status: 'alive', tags: {} }],
-    status: async () => ({ services: [{ name: 'web', state: 'ready' }] }),
-    restart: async () => undefined,
-    rollout: async () => ({ service: 'web', why: {}, output: [], ...rollouts.shift() }),
+    'GET /v1/members': () => ({ members: [{ name: 'web-1', status: 'alive', tags: {} }] }),
+    'GET /v1/status': async () => ({ services: [{ name: 'web', state: 'ready' }] }),
+    'POST /v1/restart': () => ({}),
+    'GET /v1/rollout': async () => ({ service: 'web', why: {}, output: [], ...rollouts.shift() }),
   }
   const told = await toldBy(routes, socket =>
     runRestart({ socket, everywhere: true, wait: true }, 'web'),

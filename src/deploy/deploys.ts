@@ -1,12 +1,8 @@
-import {
-  type DeployCommands,
-  type DeployProgress,
-  NotFoundError,
-  RefusedError,
-  type ReportJob,
-} from '../api/index.ts'
+import { NotFoundError, RefusedError, type ReportJob, type RequestOf } from '../api/index.ts'
 import { type Clock, formatCount, Listeners, type Log, type Timer } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
+
+type DeployProgress = RequestOf<'POST /v1/deploy'>
 
 interface DeploysDeps {
   readonly clock: Clock
@@ -26,7 +22,7 @@ const SILENCE_MS = 8_000
 const DEPLOYS_MAX = 32
 
 /** The deploys that commands on any host report to this balancer. */
-export class Deploys implements DeployCommands, Disposable {
+export class Deploys implements Disposable {
   readonly #deps: DeploysDeps
   readonly #changes: Listeners
   /** By id. The oldest is first. */
@@ -104,14 +100,14 @@ export class Deploys implements DeployCommands, Disposable {
     this.#recordDeploy(progress, how === 'done' ? how : `${how}; ${countText(progress)}`)
   }
 
-  #recordDeploy({ user: actor, service }: DeployProgress, outcome: string): void {
+  #recordDeploy({ user: actor = 'operator', service }: DeployProgress, outcome: string): void {
     const command = `restart ${service} --everywhere`
     this.#deps.journal.append({ kind: 'command', actor, command, outcome })
   }
 }
 
 function jobOf(progress: DeployProgress): ReportJob {
-  const { service, done, total, now, stoppedBy } = progress
+  const { service, done, total, now = '', stoppedBy } = progress
   const note = `${countText(progress)}${now === '' ? '' : `, now ${now}`}`
   const job = { title: `Deploying ${service}`, note, progress: done / total }
   if (stoppedBy !== undefined) return { ...job, note: `${note}; stopped by ${stoppedBy}` }

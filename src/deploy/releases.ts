@@ -1,10 +1,4 @@
-import {
-  NotFoundError,
-  RefusedError,
-  type ReleaseCommands,
-  type ReleaseReport,
-  type ReleaseRequest,
-} from '../api/index.ts'
+import { NotFoundError, RefusedError, type ReleaseReport, type RequestOf } from '../api/index.ts'
 import type { Random } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { ReleaseEnd, ReleaseRun, ServiceSpec, Supervisor } from '../supervisor/index.ts'
@@ -27,7 +21,7 @@ interface Release {
 }
 
 /** Runs the command `release` of this host's services when an operator asks, and never by itself. */
-export class Releases implements ReleaseCommands {
+export class Releases {
   readonly #deps: ReleasesDeps
   /** The last run of each service. */
   readonly #last = new Map<string, Release>()
@@ -36,7 +30,14 @@ export class Releases implements ReleaseCommands {
     this.#deps = deps
   }
 
-  begin({ service, user: actor = 'operator' }: ReleaseRequest, from: 'in-force' | 'files') {
+  /**
+   * @param from `files`: with the configuration that `apply` would put in force
+   * @throws NotFoundError; RefusedError if the service has no such command, or if it runs already
+   */
+  begin(
+    { service, user: actor = 'operator' }: RequestOf<'POST /v1/release'>,
+    from: 'in-force' | 'files',
+  ) {
     const { node, random, supervisor, journal, servicesInFiles } = this.#deps
     const specs = from === 'files' ? servicesInFiles() : supervisor.wanted('configuration')
     const spec = specs.find(({ name, replicaOf }) => name === service && replicaOf === undefined)

@@ -2,11 +2,11 @@
  * Runs the API's drain commands, and the check before a leave. Writes the outcomes to the
  * journal.
  */
-import { type ApiBackend, type DrainRequest, RefusedError } from '../api/index.ts'
+import { type Handlers, RefusedError } from '../api/index.ts'
 import { type Clock, type Log, messageOf } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { BalancerForDrains } from './balancer-drains.ts'
-import type { OperatorDrains } from './operator-drains.ts'
+import type { DrainRequest, OperatorDrains } from './operator-drains.ts'
 
 interface CommandDeps {
   readonly node: string
@@ -18,21 +18,21 @@ interface CommandDeps {
   readonly balancer: Pick<BalancerForDrains, 'status'> | undefined
 }
 
-export function drainCommands(
-  deps: CommandDeps,
-): Pick<ApiBackend, 'drain' | 'undrain' | 'drains' | 'assertMayLeave'> {
+export function drainCommands(deps: CommandDeps): Partial<Handlers> {
   const { drains, node, balancer, log } = deps
   return {
-    drain: request =>
+    'POST /v1/drain': request =>
       runAndRecord(deps, `drain ${request.server}`, request, () => drains.drain(request)),
-    undrain: request =>
+    'DELETE /v1/drain': request =>
       runAndRecord(deps, `drain --undo ${request.server}`, request, () => drains.undo(request)),
-    drains: target => drains.list(target),
-    assertMayLeave: request =>
+    'GET /v1/drains': ({ server, pool }) =>
+      drains.list(server === undefined ? undefined : { server, pool }),
+    'POST /v1/leave-check': request =>
       runAndRecord(deps, `leave of ${node}`, request, async () => {
         if (request.force)
           log.warn({}, 'an operator forces this node to leave, even if pools have too few servers')
         else await drains.assertMayLeave(balancer?.status().pools ?? [])
+        return { leave: 'this node may leave' }
       }),
   }
 }

@@ -169,7 +169,7 @@ test('a drain with any user name is valid for balancers, and one with an invalid
   const drains = operator(cluster)
   const user = `\u001b[31mroot\n${'x'.repeat(100)}`
   const shown = `[31mroot${'x'.repeat(100)}`.slice(0, 64)
-  expect((await drains.drain({ ...ORDER, user, waitMs: 1 })).by).toBe(`${shown}@lb-1`)
+  expect((await drains.drain({ ...ORDER, user, wait: 1 })).by).toBe(`${shown}@lb-1`)
   const taken = await drains.undo({ server: 'web-2', user: 'eve' })
   expect(taken.drains).toMatchObject([{ by: 'eve@lb-1', takenBack: true }])
   await expect(drains.drain({ ...ORDER, reason: '\u{1F525}'.repeat(180) })).rejects.toThrow('too long')
@@ -322,8 +322,8 @@ test('a server can be drained by its name, by pool and name, and by its address'
 test('a forced drain without a reason is refused', async () => {
   const deps = { node: 'lb-1', clock: systemClock, log: silentLog, journal: { append: () => 0 } }
   const drains = operator(new FakeCluster(['lb-1']))
-  const { drain } = drainCommands({ ...deps, drains, balancer: undefined })
-  await expect(drain({ server: 'web-2', force: true })).rejects.toThrow('--force needs a reason')
+  const { 'POST /v1/drain': drain } = drainCommands({ ...deps, drains, balancer: undefined })
+  await expect(drain?.({ server: 'web-2', force: true }, {})).rejects.toThrow('--force needs a reason')
 })
 
 test('a drain of an unknown server or pool fails and says what is missing', async () => {

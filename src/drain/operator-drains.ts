@@ -1,9 +1,9 @@
 import {
   type DrainList,
   type DrainReport,
-  type DrainRequest,
   NotFoundError,
   RefusedError,
+  type RequestOf,
   type UndoneDrains,
 } from '../api/index.ts'
 import { type Clock, formatCount } from '../base/index.ts'
@@ -28,6 +28,8 @@ import {
   type DrainTarget,
   findPoolBelowMinimum,
 } from './queries.ts'
+
+export type DrainRequest = RequestOf<'POST /v1/drain'>
 
 interface OperatorDrainsDeps {
   readonly clock: Clock
@@ -161,7 +163,7 @@ export class OperatorDrains {
   /** @param earlier the server's known records. The new record must replace them */
   #newRecord(
     { server, pool }: DrainTarget,
-    { user, reason, waitMs, force = false }: Partial<DrainRequest>,
+    { user, reason, wait: waitMs, force = false }: Partial<DrainRequest>,
     earlier: readonly DrainRecord[],
   ): DrainRecord {
     const { clock, serf } = this.#deps

@@ -1,11 +1,5 @@
 import type { Certificates } from '../../acme/index.ts'
-import type {
-  ApplyQuery,
-  ApplyReport,
-  ConfigurationCommands,
-  GenerationReport,
-  PlanReport,
-} from '../../api/index.ts'
+import type { ApplyReport, GenerationReport, PlanReport } from '../../api/index.ts'
 import { hasCode, JobQueue, messageOf, MusterError } from '../../base/index.ts'
 import type { Order, Preview, Receipt } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
@@ -27,6 +21,15 @@ import { keyWarnings, restartKeys, tagsAfterReload, withCurrentRole } from './re
 /** The command needs a balancer, but this node has none. Nothing was changed. */
 class NoBalancerError extends MusterError {
   readonly code = 'AGENT_NOT_CONFIGURABLE'
+}
+
+interface ApplyQuery {
+  readonly user?: string | undefined
+  /** The id of a plan. Nothing is applied if the changes are no longer the same. */
+  readonly plan?: string | undefined
+  readonly dryRun: boolean
+  /** Reloads HAProxy even if nothing differs. */
+  readonly reload?: boolean | undefined
 }
 
 interface ConfiguringDeps {
@@ -54,7 +57,7 @@ const EMPTY_BALANCER_PLAN = {
 const SETTINGS_IN_RECEIPT_MAX = 32
 
 /** Owns the configuration in force. Applies the files, or returns to an earlier configuration. */
-export class Configuring implements ConfigurationCommands {
+export class Configuring {
   readonly #deps: ConfiguringDeps
   /** Until a restart, some settings keep these values. */
   readonly #atStart: AgentConfig
@@ -138,7 +141,7 @@ export class Configuring implements ConfigurationCommands {
    * Returns to an earlier configuration of the balancer. Default: the previous one.
    * @throws NoGenerationError, the errors of `Balancing.apply`
    */
-  async rollback(query: ApplyQuery & { readonly to?: number }): Promise<ApplyReport> {
+  async rollback(query: ApplyQuery & { readonly to?: number | undefined }): Promise<ApplyReport> {
     const { generations, balancing } = this.#deps
     if (balancing === undefined)
       throw new NoBalancerError(

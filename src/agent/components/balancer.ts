@@ -54,8 +54,8 @@ export async function startBalancer(
   const reportDeps = { clock, serf, canShare: askBalancer !== undefined, certificates, balancing }
   components.add({
     api: {
-      keys: dashboard.commands(serf, balancing),
-      certificates: ip => certificates?.shareWith(ip),
+      ...dashboard.handlers(serf, balancing),
+      'GET /v1/certificates': (_request, { ip = '?' }) => certificates?.shareWith(ip) ?? {},
     },
     warnings: () => [...(balancing?.warnings() ?? []), ...certificateWarnings(reportDeps)],
     prepareToLeave: () => balancing?.drains.stopTurns(),

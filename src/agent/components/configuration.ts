@@ -17,6 +17,16 @@ export async function manageConfiguration(
   const saveFiles = (applied: AgentConfig) => saveLastGood(applied, node.log)
   await saveFiles(loaded)
   const configuring = new Configuring(node.config, { ...node, ...parts, saveFiles })
-  node.components.add({ api: { configuring }, warnings: () => configuring.warnings() })
+  node.components.add({
+    api: {
+      'GET /v1/plan': () => configuring.plan(),
+      'POST /v1/apply': ({ 'dry-run': dryRun = false, ...query }) =>
+        configuring.apply({ ...query, dryRun }),
+      'POST /v1/rollback': ({ 'dry-run': dryRun = false, ...query }) =>
+        configuring.rollback({ ...query, dryRun }),
+      'GET /v1/generations': () => ({ generations: configuring.generations() }),
+    },
+    warnings: () => configuring.warnings(),
+  })
   return configuring
 }

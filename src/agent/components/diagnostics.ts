@@ -1,3 +1,4 @@
+import { metricsText } from '../../api/server.ts'
 import type { Deploys } from '../../deploy/index.ts'
 import {
   answerWhy,
@@ -28,11 +29,10 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   const reporter = await startReport(node, parts, sources)
   components.add({
     api: {
-      reporter,
-      verdict: () => reporter?.verdict() ?? askForVerdict(node),
-      status: () => statusOf({ ...node, balancing: parts.balancing, sources }),
-      history: query => historyOf(journal, query, reporter?.past),
-      why: subject => whyReport(sources, subject),
+      'GET /v1/harm': async () => ({ verdict: await (reporter?.verdict() ?? askForVerdict(node)) }),
+      'GET /v1/status': () => statusOf({ ...node, balancing: parts.balancing, sources }),
+      'GET /v1/history': request => historyOf(journal, request, reporter?.past),
+      'GET /v1/why': ({ what }) => whyReport(sources, what),
     },
   })
 }
@@ -72,8 +72,17 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     canAskOthers: keyring !== undefined && config.api.peer_port !== false,
     deploys: () => deploys.jobs(),
   })
-  // The dashboard's streams end before HAProxy, which would wait for those that pass through it.
-  components.add({ warnings: () => reporter.warnings(), stop: how => reporter.end(how) })
+  components.add({
+    api: {
+      'GET /v1/report': ({ at }) => reporter.moment(at),
+      'GET /v1/traffic': () => reporter.traffic(),
+      'GET /v1/stream': () => listener => reporter.watch(listener),
+      'GET /metrics': async () => metricsText(await reporter.moment(), reporter.traffic()),
+    },
+    warnings: () => reporter.warnings(),
+    // The dashboard's streams end before HAProxy, which would wait for those that pass through it.
+    stop: how => reporter.end(how),
+  })
   await reporter.start(scope)
   scope.defer(deploys.onChange(() => reporter.wake()))
   return reporter

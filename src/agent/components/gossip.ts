@@ -57,7 +57,7 @@ export async function startGossip(
   const node = serf.local().name // with `engine: serf`, it can differ from `node.name`
   const config = { ...host.config, node: { ...host.config.node, name: node } }
   components.add({
-    api: { node, members: async () => serf.members().map(memberReport) },
+    api: { 'GET /v1/members': () => ({ members: serf.members().map(memberReport) }) },
     warnings: () => keyWarnings(config),
   })
   const { journal } = journalWriter
@@ -80,13 +80,11 @@ export async function startGossip(
 /** Lets this agent ask other agents, and answer them. */
 export async function connectPeers(node: NodeContext): Promise<Peers> {
   const { config, log, serf, keyring, scope, components } = node
-  const peers = await startPeers(
+  return await startPeers(
     config,
     { log, serf, ring: keyring, backend: () => components.backend() },
     scope,
   )
-  components.add({ api: { askNode: peers.askNode } })
-  return peers
 }
 
 /** Gossips each change of this node's services. */
@@ -100,7 +98,7 @@ export function handleEvents(node: NewNode): EventHandlers {
   const { config, clock, log, serf, scope, components } = node
   const events = new EventLog(clock)
   scope.defer(serf.onEvent(event => events.append(event)))
-  components.add({ api: { events: (since, waitMs) => events.after(since, waitMs) } })
+  components.add({ api: { 'GET /v1/events': ({ since, wait = 0 }) => events.after(since, wait) } })
   return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())
 }
 

@@ -1,5 +1,5 @@
 import { startApi } from '../../api/server.ts'
-import { componentLog } from '../../base/index.ts'
+import { componentLog, VERSION } from '../../base/index.ts'
 import { assertTagsFit } from '../../cluster/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import { Dashboard } from '../dashboard.ts'
@@ -34,6 +34,7 @@ export async function startJournal(host: HostContext): Promise<JournalWriter> {
 export async function listenForApi(host: HostContext, { journal }: JournalWriter): Promise<Dashboard> {
   const { config, clock, log, scope, components } = host
   const deps = { clock, journal, log: componentLog(log, 'api'), backend: () => components.backend() }
+  components.add({ api: { 'GET /v1/version': () => ({ version: VERSION }) } })
   scope.use(await startApi({ socketPath: config.api.socket }, deps))
   return await Dashboard.start(config, deps, scope)
 }

@@ -40,7 +40,7 @@ export async function loadLabelRoutes(
 export function announceContainers(node: NewNode, containers: ContainerWatcher | undefined): void {
   const { tags, serf, keyring, scope, components } = node
   components.add({
-    api: { routes: () => containers?.publishedRoutes() },
+    api: { 'GET /v1/routes': () => ({ routes: containers?.publishedRoutes() }) },
     warnings: () => [
       ...(containers?.warnings() ?? []),
       ...routeWarnings(containers, serf, keyring !== undefined),

@@ -14,10 +14,11 @@ export function createAgent(
   parts: { services: HostServices; configuring: Configuring },
 ): Agent {
   const agent = new Agent({ ...node, ...parts, stopTimeoutMs: node.config.stop_timeout })
-  const handover = async () => {
+  const handover = () => {
     if (isMainOfContainer()) throw new RefusedError(HANDOVER_ENDS_CONTAINER)
     void agent.handover() // the client gets its answer before the API ends
+    return { handover: 'begun' } as const
   }
-  node.components.add({ api: { handover } })
+  node.components.add({ api: { 'POST /v1/handover': handover } })
   return agent
 }

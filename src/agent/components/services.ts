@@ -23,11 +23,17 @@ export function manageServices(
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
-      restart: async ({ service, user }) => services.restart(service, user),
-      reject: ({ service, user }) => services.reject(service, user),
-      rollout: service => services.rollout(service),
-      host: () => meter.report(),
-      logs: query => logsOf({ ...node, balancer: balancing?.balancer }, query),
+      'POST /v1/restart': ({ service, user }) => {
+        services.restart(service, user)
+        return { restart: 'begun' }
+      },
+      'POST /v1/reject': async ({ service, user }) => {
+        await services.reject(service, user)
+        return { drain: 'begun' }
+      },
+      'GET /v1/rollout': ({ service }) => services.rollout(service),
+      'GET /v1/host': () => meter.report(),
+      'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
     },
     warnings: () => services.warnings(),
   })
@@ -46,7 +52,22 @@ export function manageDeploys(node: NodeContext): Deploys {
   const { scope, components, readConfig } = node
   const deploys = scope.use(new Deploys(node))
   const releases = new Releases({ ...node, servicesInFiles: () => readConfig().services })
-  components.add({ api: { deploys, releases } })
+  components.add({
+    api: {
+      'POST /v1/release': request => releases.begin(request, 'in-force'),
+      'POST /v1/planned-release': request => releases.begin(request, 'files'),
+      'GET /v1/release': ({ id, after = 0 }) => releases.report(id, after),
+      'DELETE /v1/release': ({ id }) => {
+        releases.stop(id)
+        return { stop: 'begun' }
+      },
+      'POST /v1/deploy': progress => deploys.report(progress),
+      'DELETE /v1/deploy': ({ service, user }) => {
+        deploys.stop(service, user)
+        return { stop: 'begun' }
+      },
+    },
+  })
   return deploys
 }
 

@@ -1,4 +1,4 @@
-import type { HistoryPage, HistoryPools, HistoryQuery, Verdict } from '../../api/index.ts'
+import type { HistoryPage, HistoryPools, RequestOf, Verdict } from '../../api/index.ts'
 import type { Journal, JournalQuery, PoolServer } from '../../journal/index.ts'
 import { matchesName, resolveServer, toNamedServer } from '../../pool/index.ts'
 
@@ -8,12 +8,12 @@ const TIME_MS_MAX = 8.64e15
 /** Answers `GET /v1/history`. @throws the system's error if `at` is set and reading fails */
 export async function historyOf(
   journal: Journal,
-  query: HistoryQuery,
+  { at, what: subject, since, until, kind, ...page }: RequestOf<'GET /v1/history'>,
   past?: { verdictAt(atMs: number): Promise<Verdict | undefined> },
 ): Promise<HistoryPage | HistoryPools> {
-  const { at, subject } = query
   if (at !== undefined)
     return { ...(await poolsOf(journal, at, subject)), verdict: await past?.verdictAt(at) }
+  const query = { ...page, sinceMs: since, untilMs: until, kinds: kind }
   if (subject === undefined) return await pageOf(journal, query)
   const servers = journal
     .pools()

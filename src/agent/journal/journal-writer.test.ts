@@ -234,7 +234,7 @@ test('the API returns records of the journal with times in ISO 8601', async () =
   const { journal } = await started()
   journal.append({ kind: 'guard', guard: 'minimum', what: 'refused', pool: 'web' })
   const at = new Date(clock.wallMs()).toISOString()
-  expect(await historyOf(journal, { subject: 'web' })).toMatchObject({
+  expect(await historyOf(journal, { what: 'web' })).toMatchObject({
     ...{ more: false, damaged: 0, begins: at },
     records: [{ at, kind: 'guard', guard: 'minimum' }],
   })
@@ -250,7 +250,7 @@ test('`muster history` finds a server by all of its names', async () => {
   writer.recordMissedChanges(foundWith('ready', 1))
   expect(await recordsOf(writer)).toHaveLength(1)
   for (const subject of ['web-2', 'web/web-2', 'web-2:80', '10.0.0.2:80', '10.0.0.2'])
-    expect((await historyOf(writer.journal, { subject })) as object, subject).toMatchObject({
+    expect((await historyOf(writer.journal, { what: subject })) as object, subject).toMatchObject({
       records: [{ kind: 'receipt' }],
     })
 })

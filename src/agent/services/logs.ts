@@ -1,4 +1,4 @@
-import { type LogLineReport, type LogPage, type LogQuery, NotFoundError } from '../../api/index.ts'
+import { type LogLineReport, type LogPage, NotFoundError, type RequestOf } from '../../api/index.ts'
 import { type Clock, sleep } from '../../base/index.ts'
 import type { AccessRecord, Balancer } from '../../haproxy/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
@@ -16,7 +16,7 @@ const POLL_MS = 100
 /** Answers `GET /v1/logs`. @throws NotFoundError if there is no such service */
 export async function logsOf(
   { node, clock, ...sources }: LogSources & { readonly node: string; readonly clock: Clock },
-  { waitMs, ...query }: LogQuery,
+  { wait: waitMs = 0, ...query }: RequestOf<'GET /v1/logs'>,
 ): Promise<LogPage> {
   const names = sources.supervisor.loggedServices()
   if (query.service !== undefined && !names.includes(query.service))
@@ -34,12 +34,13 @@ export async function logsOf(
 
 export function readLogPage(
   { supervisor, balancer }: LogSources,
-  { service, after, ...start }: Omit<LogQuery, 'waitMs'>,
+  { service, after, since, last }: RequestOf<'GET /v1/logs'>,
 ): LogPage {
   const replicas = supervisor.services().filter(({ spec }) => spec.replicaOf === service)
   const names = new Set([service, ...replicas.map(({ name }) => name)])
   const { lines, next, more } = supervisor.readLogs({
-    ...start,
+    sinceMs: since,
+    last,
     // The access log has far more lines than the services, so it is only shown alone.
     isWanted: name => (service === undefined ? name !== ACCESS_LOG : names.has(name)),
     // HAProxy writes lines such as `Proxy http stopped …` there, and also to its own log. Each start

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { expect, test } from 'vitest'
 import { Scope, silentLog } from '../../base/index.ts'
-import type { ApiBackend } from '../backend.ts'
+import type { ApiBackend } from '../endpoints.ts'
 import { askPeer, startPeerApi } from './peers.ts'
 
 const KEY = Buffer.alloc(32, 1)

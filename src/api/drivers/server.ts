@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { connect } from 'node:net'
 import { hasCode, type Log, messageOf, Scope } from '../../base/index.ts'
 import { socketAccess } from '../access.ts'
-import type { ApiBackend } from '../backend.ts'
+import type { ApiBackend } from '../endpoints.ts'
 import { SocketTakenError } from '../errors.ts'
 import { type Received, respond } from '../respond.ts'
 import { receive } from './receive.ts'

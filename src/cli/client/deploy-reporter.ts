@@ -1,10 +1,11 @@
 /** Connects a deploy with the balancers, where people see it and can stop it. */
 import { randomUUID } from 'node:crypto'
-import { apiRequest, type DeployProgress, type MemberReport, NotFoundError } from '../../api/index.ts'
+import { apiRequest, type MemberReport, NotFoundError, type RequestOf } from '../../api/index.ts'
 import { sleep, systemClock } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 import { userName } from '../options/user-name.ts'
 
+type DeployProgress = RequestOf<'POST /v1/deploy'>
 type Step = Pick<DeployProgress, 'done' | 'total' | 'now' | 'end'>
 
 const REPORT_EVERY_MS = 1_000

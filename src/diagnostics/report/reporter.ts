@@ -1,5 +1,4 @@
 import type {
-  ReportBackend,
   ReportEvent,
   ReportJob,
   ReportMoment,
@@ -73,7 +72,7 @@ const RATE_VALID_MS = 5_000
 const PROBLEMS_MAX = 20
 
 /** Keeps the report of the whole site up to date: observe the facts, judge the harm, tell everybody. */
-export class Reporter implements ReportBackend {
+export class Reporter {
   readonly past: Past
   readonly #deps: ReporterDeps
   readonly #tracker = new HarmTracker()
@@ -145,6 +144,7 @@ export class Reporter implements ReportBackend {
     this.#listeners.notify(this.#bye)
   }
 
+  /** @param atMs default: now. @throws NotFoundError if nothing is known of that time */
   async moment(atMs?: number): Promise<ReportMoment> {
     this.#askedAtMs = this.#deps.sources.clock.nowMs()
     const now = this.#now()
@@ -161,6 +161,7 @@ export class Reporter implements ReportBackend {
     return this.#deps.balancing.traffic.history()
   }
 
+  /** Calls `listener` at once with `report`, then with each event. @returns a function that ends this */
   watch(listener: (event: ReportEvent) => void): () => void {
     listener({ event: 'report', data: this.#now() })
     if (this.#bye !== undefined) listener(this.#bye)
