@@ -9,7 +9,6 @@ import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
 import {
   announceServices,
-  connectPeers,
   createTags,
   handleEvents,
   joinRing,
@@ -57,8 +56,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   // The node.
   const node = await startGossip(host, journalWriter, supervisor, tags)
   const routes = await loadLabelRoutes(node, containers)
-  const peers = await connectPeers(node)
-  const balancer = await startBalancer(node, { peers, dashboard, containers, routes })
+  const balancer = await startBalancer(node, { dashboard, containers, routes })
   const { balancing } = balancer
   announceServices(node)
   announceContainers(node, containers)
@@ -70,10 +68,10 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const drains = manageDrains(node, balancing)
   const deploys = manageDeploys(node)
   const agent = createAgent(node, { services, configuring })
-  followLabelRoutes(node, { routes, containers, configuring, peers })
+  followLabelRoutes(node, { routes, containers, configuring })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })
   await listenForRpc(node, agent)
-  components.openApi(node.node, peers.askNode)
+  components.openApi(node.node, node.peers.askNode)
 
   // Work in the background.
   joinRing(node, agent, balancing)

@@ -8,7 +8,14 @@ export { followAddress } from './joining/follow-address.ts'
 export { pingBalancers } from './joining/ping-balancers.ts'
 export { joinEarly, startJoining, untilStarted } from './joining/start-joining.ts'
 export { type Peers, startPeers } from './peers/peers.ts'
-export { answerQuery, askBalancers, balancersIn, isOwnQuery, otherBalancers } from './tags/balancers.ts'
+export {
+  type Call,
+  isOwnQuery,
+  NODES_ASKED_MAX,
+  type PeerQueries,
+  peerQueries,
+} from './peers/queries.ts'
+export { balancersIn, otherBalancers } from './tags/balancers.ts'
 export {
   type Endpoint,
   isHostLocal,

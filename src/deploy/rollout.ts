@@ -2,14 +2,15 @@ import type { RolloutReport, TrafficReport } from '../api/index.ts'
 import type { Clock } from '../base/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
-import { askAboutPool, type DrainCourse, type PoolAnswer } from '../drain/index.ts'
-import { balancersIn } from '../cluster/index.ts'
+import { type DrainCourse, POOL_CALL, type PoolAnswer } from '../drain/index.ts'
+import { balancersIn, type PeerQueries } from '../cluster/index.ts'
 import { type Rollout, toSentence, type Warning } from '../messages/index.ts'
 
 const STARTUP_MS = 2_000
 
 interface RolloutDeps {
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly clock: Clock
   /** The service's instances: the outdated one, its successor, or both. */
   readonly instances: readonly ServiceStatus[]
@@ -63,14 +64,14 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
 
 async function inTraffic(
   { endpoint, instance, checkLimit: also }: ServiceStatus,
-  { serf, course }: RolloutDeps,
+  { serf, peers, course }: RolloutDeps,
   report: (why: Rollout, more?: Partial<RolloutReport>) => RolloutReport,
 ): Promise<RolloutReport> {
   const balancers = balancersIn(serf)
   if (endpoint === undefined || balancers.length === 0) return report({ code: 'rollout-done', also })
   const { pool, port } = endpoint
   const ip = instance?.ip ?? serf.local().ip
-  const answers = await askAboutPool(serf, { phase: 'in', ip, port, pool })
+  const answers = await peers.askBalancers(POOL_CALL, { phase: 'in', ip, port, pool })
   const withPool = [...answers].filter(([, { hasPool }]) => hasPool)
   if (answers.size === balancers.length && withPool.length === 0)
     return report({ code: 'rollout-no-pool', pool }, { state: 'failed' })

@@ -20,18 +20,20 @@ import {
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { DrainsFile } from './drivers/drains-file.ts'
-import { answerQuery, otherBalancers } from '../cluster/index.ts'
+import { otherBalancers, type PeerQueries } from '../cluster/index.ts'
 import type { ServerCounts } from '../messages/index.ts'
 import { PoolAnswers } from './pool-answers.ts'
 import {
   askForRecords,
-  decodeOperatorDrainRequest,
-  decodeServiceRequest,
   type DrainAnswer,
-  type OperatorDrainRequest,
-  encodeOperatorDrainAnswer,
-  encodeDrainsPage,
-  encodeServiceDrainAnswer,
+  type DrainTarget,
+  LIST_CALL,
+  LOOK_CALL,
+  pageOf,
+  POOL_CALL,
+  PUT_CALL,
+  SERVICE_CALL,
+  type ServiceDrainAnswer,
   type ServiceDrainRequest,
 } from './queries.ts'
 
@@ -57,6 +59,7 @@ interface BalancerDrainsDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly file: DrainsFile
   readonly journal?: Pick<Journal, 'append'>
 }
@@ -120,18 +123,13 @@ export class BalancerDrains {
 
   /** Answers queries, and syncs with other balancers. @returns a function that stops both */
   start(): () => void {
-    const { serf } = this.#deps
+    const { serf, peers } = this.#deps
     const stops = [
-      // `muster-drains` comes from commands and other balancers, `muster-drain` from services.
-      answerQuery(serf, 'muster-drains', payload => {
-        const request = decodeOperatorDrainRequest(payload)
-        return request && this.#answerOperator(request)
-      }),
-      answerQuery(serf, 'muster-drain', payload => {
-        const request = decodeServiceRequest(payload)
-        if (request === undefined) return undefined
-        return 'pool' in request ? this.#poolAnswers.answer(request) : this.#answerService(request)
-      }),
+      peers.answer(LOOK_CALL, target => this.#answerOperator(target)),
+      peers.answer(PUT_CALL, record => this.#answerOperator(record, record)),
+      peers.answer(LIST_CALL, async from => pageOf(this.#records.all(), from)),
+      peers.answer(POOL_CALL, request => this.#poolAnswers.answer(request)),
+      peers.answer(SERVICE_CALL, request => this.#answerService(request)),
       serf.onChange(() => void this.#sync()),
     ]
     void this.#sync()
@@ -185,36 +183,37 @@ export class BalancerDrains {
     return this.#records.active().find(one => appliesTo(one, server) && (one.forced || !isSuspended))
   }
 
-  async #answerOperator(request: OperatorDrainRequest): Promise<Uint8Array> {
-    if (request.op === 'list') return encodeDrainsPage(this.#records.all(), request.from)
-    const target = request.op === 'put' ? request.record : request
+  /** @param toStore a record about `target` */
+  async #answerOperator(target: DrainTarget, toStore?: DrainRecord): Promise<DrainAnswer> {
     const servers = this.#poolServers().filter(server => appliesTo(target, server))
     const wouldBeDrained = (one: PoolServer) => this.#isAvailable(one) && appliesTo(target, one)
     const poolBelowMinimum = this.#findPoolBelowMinimum(wouldBeDrained)
-    if (request.op === 'put') await this.#put(request.record, poolBelowMinimum !== undefined)
+    if (toStore !== undefined) await this.#put(toStore, poolBelowMinimum !== undefined)
     const record = this.#records.find(target)
     const suspendedIn = servers.find(({ pool }) => this.#poolsWithSuspendedDrains.has(pool))?.pool
     const use = this.#serverUse(servers.map(formatAddress), servers, { phase: 'drain', withAges: true })
-    return encodeOperatorDrainAnswer({
+    return {
       servers: servers.length,
       ...(await use.catch(unknownUse)),
       suspendedIn: record?.forced === false ? suspendedIn : undefined, // forced: never suspended
       poolBelowMinimum,
       record,
-    })
+    }
   }
 
   /**
    * Reports whether a stopping service is in use.
    * @throws MusterError if HAProxy does not answer
    */
-  async #answerService({ phase, ...address }: ServiceDrainRequest): Promise<Uint8Array> {
+  async #answerService({ phase, ...address }: ServiceDrainRequest): Promise<ServiceDrainAnswer> {
     const matches = ({ ip, port }: PoolServer) => ip === address.ip && port === address.port
     const servers = this.#poolServers().filter(matches)
     // `matches` ignores the state, because the service may already be draining.
     const poolBelowMinimum = this.#findPoolBelowMinimum(matches)
     const use = await this.#serverUse([formatAddress(address)], servers, { phase, withAges: false })
-    return encodeServiceDrainAnswer({ ...use, poolBelowMinimum })
+    // While new clients can come, 1 request counts as open, so that the service is not stopped.
+    const sessions = use.getsNewClients ? Math.max(1, use.sessions) : use.sessions
+    return { sessions, hasStickyClients: use.hasStickyClients, poolBelowMinimum }
   }
 
   /** Sums up how HAProxy uses these addresses and their servers. */
@@ -370,7 +369,7 @@ export class BalancerDrains {
     this.#syncPauseMs = hasChanged ? REFRESH_MS : Math.min(SYNC_PAUSE_MS_MAX, this.#syncPauseMs * 2)
     this.#nextSyncMs = clock.nowMs() + this.#syncPauseMs
     // Asking fails if gossip has stopped.
-    const found = await askForRecords(serf, clock.wallMs()).catch(() => undefined)
+    const found = await askForRecords(this.#deps.peers, clock.wallMs()).catch(() => undefined)
     const newRecords = found?.records.all().filter(record => this.#store(record)) ?? []
     if (newRecords.length > 0) await this.#saveAndApply()
   }

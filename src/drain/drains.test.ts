@@ -11,6 +11,8 @@ import { BalancerDrains, type BalancerForDrains } from './balancer-drains.ts'
 import { drainCommands } from './commands.ts'
 import { OperatorDrains } from './operator-drains.ts'
 import { DrainsFile } from './drivers/drains-file.ts'
+import { peerQueries } from '../cluster/index.ts'
+import { PUT_CALL, SERVICE_CALL } from './queries.ts'
 
 let folder = ''
 beforeEach(() => {
@@ -33,7 +35,12 @@ class FakeCluster {
     this.names = [...names]
   }
 
-  engine(self: string): Engine {
+  node(self: string, clock: Clock = systemClock) {
+    const serf = this.#engine(self)
+    return { clock, serf, peers: peerQueries({ serf, clock, log: silentLog }) }
+  }
+
+  #engine(self: string): Engine {
     const member = (name: string, role: string) => ({
       ...{ name, ip: `10.0.0.${name.slice(-1)}`, port: 7946, status: 'alive' },
       tags: role === '' ? { 'pool.web': '3000' } : { role },
@@ -124,7 +131,7 @@ async function hold(
   clock: Clock = systemClock,
 ) {
   const file = new DrainsFile(join(folder, `${name}.json`))
-  const held = new BalancerDrains(balancer, { clock, log: silentLog, serf: cluster.engine(name), file })
+  const held = new BalancerDrains(balancer, { ...cluster.node(name, clock), log: silentLog, file })
   await held.load()
   const stop = held.start()
   const drained = () => {
@@ -135,8 +142,14 @@ async function hold(
   return { held, balancer, drained, stop, [Symbol.dispose]: stop }
 }
 
+/** Sends a drain as any member can, without the checks of the command. */
+function forgeDrain(cluster: FakeCluster, server: string) {
+  const record = { server, node: 'x', atMs: systemClock.wallMs(), forced: false, undone: false }
+  return cluster.node('x').peers.askBalancers(PUT_CALL, record)
+}
+
 function operator(cluster: FakeCluster, at = 'lb-1', clock: Clock = systemClock): OperatorDrains {
-  return new OperatorDrains({ clock, serf: cluster.engine(at) })
+  return new OperatorDrains(cluster.node(at, clock))
 }
 
 const ORDER = { server: 'web-2', user: 'root', reason: 'new disk', force: false }
@@ -235,10 +248,7 @@ test('a drain is refused if too few servers would be left, even if the balancer 
     'web-2 is not drained: pool web has 2 servers in traffic on lb-2 and must keep 2; 1 would remain'
   await expect(drains.drain(ORDER)).rejects.toThrow(words)
   expect([one.drained(), two.drained()]).toEqual([[], []])
-  const forged = JSON.stringify(['put', { s: 'web-2', n: 'x', a: systemClock.wallMs() }])
-  for await (const _ of await cluster
-    .engine('x')
-    .query({ name: 'muster-drains', payload: Buffer.from(forged) }));
+  await forgeDrain(cluster, 'web-2')
   expect(two.drained()).toEqual([])
   expect((await drains.drain({ ...ORDER, force: true })).forced).toBe(true)
   expect(two.drained()).toEqual(['web-2'])
@@ -282,10 +292,7 @@ test('a list of more than 64 drains says that it is incomplete, and each drain c
   const cluster = new FakeCluster(['lb-1'])
   using _one = await hold(cluster, 'lb-1')
   const drains = operator(cluster)
-  const drain = async (server: string) => {
-    const payload = Buffer.from(JSON.stringify(['put', { s: server, n: 'x', a: systemClock.wallMs() }]))
-    for await (const _ of await cluster.engine('x').query({ name: 'muster-drains', payload }));
-  }
+  const drain = (server: string) => forgeDrain(cluster, server)
   for (let at = 0; at < 64; at++) await drain(`db-${at}`)
   expect(await drains.list()).not.toHaveProperty('more')
   await drain('zoe')
@@ -357,7 +364,7 @@ test('drained servers take traffic again while all other servers are down, unles
   const cluster = new FakeCluster(['lb-1'])
   const clock = new VirtualClock()
   using one = await hold(cluster, 'lb-1', new FakeBalancer(), clock)
-  const drains = new OperatorDrains({ clock, serf: cluster.engine('lb-1') })
+  const drains = new OperatorDrains(cluster.node('lb-1', clock))
   await drains.drain(ORDER)
   expect(one.drained()).toEqual(['web-2'])
   one.balancer.states.set('web-1', 'down')
@@ -375,4 +382,12 @@ test('drained servers take traffic again while all other servers are down, unles
   one.balancer.states.set('web-1', 'down')
   clock.advance(60_000)
   expect(one.drained()).toEqual(['web-2'])
+})
+
+test('a service that can still get new clients hears of one open request, so that it does not stop', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _balancer = await hold(cluster, 'lb-1')
+  const request = { ...where('web-1'), phase: 'drain' } as const
+  const answers = await cluster.node('web-1').peers.askBalancers(SERVICE_CALL, request)
+  expect(answers.get('lb-1')?.sessions).toBe(1)
 })

@@ -3,8 +3,7 @@
  * drain must not wait for a WebSocket or a download: the server takes requests again while they run.
  */
 import { type Clock, sleep } from '../base/index.ts'
-import type { LastServerUse } from './queries.ts'
-import { QUERY_MS } from './service-drain.ts'
+import { type LastServerUse, QUERY_MS } from './queries.ts'
 
 /** The pause between two queries while the server is in traffic. Waiting requests get to it in this time. */
 const PAUSE_MS = 1_000

@@ -1,9 +1,8 @@
 import { expect, test } from 'vitest'
 import { silentLog, systemClock } from '../base/index.ts'
-import type { Engine, QueryAnswer } from '../serf/index.ts'
+import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
 import { LeavingServices } from './leaving-services.ts'
-import { encodePoolAnswer } from './queries.ts'
 
 const SERVICE = {
   ...{ name: 'web', instance: { id: '1' }, endpoint: { pool: 'web', port: 3000 } },
@@ -14,27 +13,23 @@ async function waitForTurn(...answers: Readonly<Record<string, string | undefine
   const member = (name: string) => ({ name, status: 'alive', tags: { role: 'balancer' } })
   const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
   let asked = 0
-  async function* query(): AsyncIterable<QueryAnswer> {
-    for (const [from, awaits] of Object.entries(answers[asked++] ?? {})) {
-      const payload = encodePoolAnswer({
-        hasPool: true,
-        isInTraffic: true,
-        isDrained: false,
-        awaits,
-        ...none,
-      })
-      yield { kind: 'response', from, payload }
-    }
+  const askBalancers = async () => {
+    const round = Object.entries(answers[asked++] ?? {})
+    return new Map(
+      round.map(([from, awaits]) => [
+        from,
+        { hasPool: true, isInTraffic: true, isDrained: false, awaits, ...none },
+      ]),
+    )
   }
   const serf = {
     local: () => ({ name: 'web-1', ip: '10.0.0.5' }),
     members: () => [member('lb-2'), member('lb-1')],
-    query: async () => query(),
   } as unknown as Engine
   const waited: string[] = []
   const journal = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
   const deps = { clock: systemClock, log: silentLog, serf, journal, drainsEndAtMs: () => undefined }
-  const leaving = new LeavingServices({ ...deps, tags: {} } as never)
+  const leaving = new LeavingServices({ ...deps, peers: { askBalancers }, tags: {} } as never)
   await leaving.waitForTurn(SERVICE, new AbortController().signal)
   return { asked, waited }
 }

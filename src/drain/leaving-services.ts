@@ -2,19 +2,18 @@ import { type Clock, formatCount, type Log, messageOf, sleep, sumOf } from '../b
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Drainer, ServiceStatus, Supervisor } from '../supervisor/index.ts'
-import { askBalancers, balancersIn, type NodeTags } from '../cluster/index.ts'
+import { balancersIn, type NodeTags, type PeerQueries } from '../cluster/index.ts'
 import { toSentence, type Warning } from '../messages/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {
-  askAboutPool,
-  decodeServiceDrainAnswer,
-  encodeServiceRequest,
   type LastServerUse,
+  POOL_CALL,
   type PoolAnswer,
   type PoolRequest,
+  SERVICE_CALL,
   type ServiceDrainRequest,
 } from './queries.ts'
-import { QUERY_MS, type ServiceUse, waitUntilUnused } from './service-drain.ts'
+import { type ServiceUse, waitUntilUnused } from './service-drain.ts'
 
 /** Maximum wait for the last requests, after the service is out of traffic. */
 const OUT_MS = 5_000
@@ -34,6 +33,7 @@ interface LeavingDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly supervisor: Pick<Supervisor, 'services'>
   readonly tags: Pick<NodeTags, 'drain' | 'undrain' | 'isDraining' | 'withdraw'>
   readonly journal: Pick<Journal, 'append'>
@@ -73,14 +73,16 @@ export class LeavingServices implements Drainer {
    * their turn from different balancers. Never rejects.
    */
   async waitForTurn({ name, instance, endpoint }: ServiceStatus, signal: AbortSignal): Promise<void> {
-    const { serf, clock, log, journal } = this.#deps
+    const { serf, peers, clock, log, journal } = this.#deps
     if (endpoint === undefined || instance === undefined) return
     const { pool, port } = endpoint
     const request = { phase: 'turn', pool, port, ip: instance.ip ?? serf.local().ip } as const
     let unanswered = 0
     let reported: string | undefined
     while (!signal.aborted) {
-      const answers = await askAboutPool(serf, request).catch(() => new Map<string, PoolAnswer>())
+      const answers = await peers
+        .askBalancers(POOL_CALL, request)
+        .catch(() => new Map<string, PoolAnswer>())
       const deciding = balancersIn(serf)
         .sort()
         .filter(name => answers.has(name) || unanswered < TURN_TRIES_MAX)
@@ -156,14 +158,14 @@ export class LeavingServices implements Drainer {
     course: DrainCourse,
     signal: AbortSignal,
   ): Promise<LastServerUse | undefined> {
-    const { serf, clock, log, tags, drainsEndAtMs } = this.#deps
+    const { serf, peers, clock, log, tags, drainsEndAtMs } = this.#deps
     if (balancersIn(serf).length === 0) return undefined
     const untilMs = Math.min(drainEndMs, drainsEndAtMs() ?? drainEndMs)
     let known: LastServerUse | undefined
     let isDraining = true
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
     const ask = async () => {
-      const answers = await askAboutPool(serf, { ...place, phase: 'last' })
+      const answers = await peers.askBalancers(POOL_CALL, { ...place, phase: 'last' })
       for (const [balancer, { failed = 0 }] of answers)
         if (!course.failedBefore.has(balancer)) course.failedBefore.set(balancer, failed)
       const uses = [...answers].flatMap(([balancer, { last }]) => (last ? { ...last, balancer } : []))
@@ -196,11 +198,11 @@ export class LeavingServices implements Drainer {
 
   /** Many applications do not end while a connection is open, and the next instance needs their port. */
   async #closeRequests(place: Omit<PoolRequest, 'phase'>, instanceId: string): Promise<void> {
-    const { serf, clock, supervisor } = this.#deps
+    const { serf, peers, clock, supervisor } = this.#deps
     for (let tries = 0; tries < CLOSE_TRIES_MAX; tries++) {
       await sleep(clock, CLOSE_AFTER_MS)
       if (!supervisor.services().some(({ instance }) => instance?.id === instanceId)) return
-      const answers = await askAboutPool(serf, { ...place, phase: 'close' })
+      const answers = await peers.askBalancers(POOL_CALL, { ...place, phase: 'close' })
       if (balancersIn(serf).every(name => answers.has(name))) return
     }
   }
@@ -212,12 +214,10 @@ export class LeavingServices implements Drainer {
     waitMs: number,
     signal: AbortSignal,
   ): Promise<number> {
-    const { serf, clock, drainsEndAtMs } = this.#deps
+    const { serf, peers, clock, drainsEndAtMs } = this.#deps
     const { phase } = request
-    const payload = encodeServiceRequest(request)
     const queryBalancers = async () => {
-      const query = { name: 'muster-drain', payload, timeoutMs: QUERY_MS } as const
-      const answers = await askBalancers(serf, query, decodeServiceDrainAnswer)
+      const answers = await peers.askBalancers(SERVICE_CALL, request)
       return { answers, balancers: balancersIn(serf) }
     }
     const untilMs = clock.nowMs() + waitMs

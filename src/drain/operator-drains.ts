@@ -19,14 +19,21 @@ import {
   USER_CHARACTERS_MAX,
 } from '../pool/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
-import { balancersIn, namedServers, otherBalancers, poolsIn } from '../cluster/index.ts'
+import {
+  balancersIn,
+  namedServers,
+  otherBalancers,
+  type PeerQueries,
+  poolsIn,
+} from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
 import {
-  askAboutDrain,
   askForRecords,
   type DrainAnswer,
   type DrainTarget,
   findPoolBelowMinimum,
+  LOOK_CALL,
+  PUT_CALL,
 } from './queries.ts'
 
 export type DrainRequest = RequestOf<'POST /v1/drain'>
@@ -34,6 +41,7 @@ export type DrainRequest = RequestOf<'POST /v1/drain'>
 interface OperatorDrainsDeps {
   readonly clock: Clock
   readonly serf: Engine
+  readonly peers: PeerQueries
 }
 
 /** Maximum number of drains in a list. Each one needs a query for its open requests. */
@@ -68,7 +76,7 @@ export class OperatorDrains {
   async drain(request: DrainRequest): Promise<DrainReport> {
     const { serf } = this.#deps
     const target = this.#resolve(request)
-    const before = await askAboutDrain(serf, { op: 'look', ...target })
+    const before = await this.#deps.peers.askBalancers(LOOK_CALL, target)
     this.#assertKnown(target, before)
     const records = [...before.values()].flatMap(({ record }) => record ?? [])
     // A second drain changes nothing, unless it is forced and the first one is not.
@@ -76,14 +84,14 @@ export class OperatorDrains {
     const refusalText = (reason: string) => `${target.server} is not drained: ${reason}; ${FORCE_HINT}`
     if (current === undefined && !request.force) refuseIfTooFewServers(before, refusalText)
     const record = current ?? this.#newRecord(target, request, records)
-    const answers = await askAboutDrain(serf, { op: 'put', record })
+    const answers = await this.#put(record)
     // A balancer that already has this drain keeps it, even if it reports `poolBelowMinimum`.
     const hasRefused = (answer: DrainAnswer) =>
       answer.poolBelowMinimum !== undefined && !isSameRecord(answer.record, record)
     if (current === undefined && !record.forced && [...answers.values()].some(hasRefused)) {
       // Other balancers may have stored the drain, so it is undone there.
       const tombstone = { ...record, atMs: record.atMs + 1, undone: true }
-      await askAboutDrain(serf, { op: 'put', record: tombstone })
+      await this.#put(tombstone)
       refuseIfTooFewServers(answers, refusalText)
     }
     return this.#report(record, answers)
@@ -107,7 +115,7 @@ export class OperatorDrains {
     const drains: DrainReport[] = []
     for (const drain of matching.length > 0 ? matching : [this.#newRecord(target, request, [])]) {
       const tombstone = { ...this.#newRecord(drain, request, [drain]), undone: true }
-      const answers = await askAboutDrain(this.#deps.serf, { op: 'put', record: tombstone })
+      const answers = await this.#put(tombstone)
       drains.push(this.#report(tombstone, answers))
     }
     return { drains, silent: [...new Set([...silent, ...drains.flatMap(drain => drain.silent)])] }
@@ -118,7 +126,7 @@ export class OperatorDrains {
     const { matching, answered, silent } = await this.#find(target)
     const reports = matching.slice(0, LIST_MAX).map(async record => {
       // `put` also stores the drain on balancers that have missed it.
-      return this.#report(record, await askAboutDrain(this.#deps.serf, { op: 'put', record }))
+      return this.#report(record, await this.#put(record))
     })
     const more = matching.length > LIST_MAX ? { more: true as const } : {}
     return { drains: await Promise.all(reports), ...more, answered, silent }
@@ -143,10 +151,14 @@ export class OperatorDrains {
     const answered = new Set<string>()
     const isOneMissing = () => balancersIn(serf).some(name => !answered.has(name))
     for (let tries = 0; tries < LEAVE_TRIES && isOneMissing(); tries++) {
-      const answers = await askAboutDrain(serf, { op: 'look', server })
+      const answers = await this.#deps.peers.askBalancers(LOOK_CALL, { server })
       refuseIfTooFewServers(answers, refusalText)
       for (const name of answers.keys()) answered.add(name)
     }
+  }
+
+  #put(record: DrainRecord): Promise<Answers> {
+    return this.#deps.peers.askBalancers(PUT_CALL, record)
   }
 
   /** Converts what an operator typed to names that balancers know. @throws NotFoundError */
@@ -209,7 +221,7 @@ export class OperatorDrains {
   async #find(input: DrainTarget | undefined) {
     const { clock, serf } = this.#deps
     const target = input && this.#resolve(input)
-    const { records, answered } = await askForRecords(serf, clock.wallMs())
+    const { records, answered } = await askForRecords(this.#deps.peers, clock.wallMs())
     const active = records.active()
     const matches = ({ server, pool }: DrainRecord) =>
       target === undefined ||

@@ -5,7 +5,7 @@ import { memberOf, poolOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { unreadyPoolsIn } from '../cluster/index.ts'
 import type { BalancerForDrains, PoolServer } from './balancer-drains.ts'
-import { encodePoolAnswer, type LastServerUse, type PoolRequest } from './queries.ts'
+import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, Turns } from './turns.ts'
 
 const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
@@ -36,7 +36,7 @@ export class PoolAnswers {
   }
 
   /** @throws MusterError if HAProxy does not answer */
-  async answer({ phase, pool, ip, port }: PoolRequest): Promise<Uint8Array> {
+  async answer({ phase, pool, ip, port }: PoolRequest): Promise<PoolAnswer> {
     const found = this.#balancer.status().pools.find(({ name }) => name === pool)
     const servers = (found?.servers ?? []).map(server => ({ ...server, pool }))
     const server = servers.find(one => one.ip === ip && one.port === port)
@@ -47,7 +47,7 @@ export class PoolAnswers {
     const isDrained = server?.reason.code === 'drained'
     const isLast =
       phase === 'last' && server !== undefined && !isDrained && !others.some(this.#isAvailable)
-    return encodePoolAnswer({
+    return {
       failed: phase === 'in' || phase === 'last' ? await this.#balancer.countFailed(pool) : undefined,
       last: isLast ? await this.#lastServerUse(server, found?.holdMs ?? 0) : undefined,
       hasPool: found !== undefined && !this.#isStopping,
@@ -55,7 +55,7 @@ export class PoolAnswers {
       isDrained,
       awaits: phase === 'turn' && server !== undefined ? this.#askForTurn(server, others) : undefined,
       ...(phase === 'in' ? await this.#countTraffic(pool, { ip, port }) : NO_TRAFFIC),
-    })
+    }
   }
 
   async #lastServerUse(server: PoolServer, holdMs: number): Promise<LastServerUse> {

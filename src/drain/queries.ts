@@ -1,28 +1,19 @@
-/**
- * The two Serf queries about drains.
- *
- * - `muster-drain`: a service's host asks about the service. There are two kinds of requests:
- *   - `IP PORT[ out]`: who still uses the stopping service? Answer: `REQUESTS[ STICKY[ COUNTS]]`, as in
- *     `2 0 web 3 1 3`. `STICKY`: 1 if clients of a sticky pool still use the service. `COUNTS`: the
- *     fields of `ServerCounts`.
- *   - `IP PORT in|turn|last|close POOL`: see `PoolRequest`. The answer is JSON.
- * - `muster-drains`: reads or changes operators' drains. Request and answer are JSON.
- */
+/** The questions that services and operators ask all balancers about drains. */
+import { isIP } from 'node:net'
 import type { TrafficReport } from '../api/index.ts'
 import type { Address } from '../base/index.ts'
 import {
-  validated,
   count,
-  decodeJson,
-  encodeJson,
-  valuesThatFit,
   INVALID,
   jsonObject,
-  trueOrAbsent,
+  oneOf,
   optional,
-  validOrUndefined,
   row,
   text,
+  trueOrAbsent,
+  validated,
+  validOrUndefined,
+  valuesThatFit,
 } from '../codec/index.ts'
 import {
   DRAIN_RECORD,
@@ -31,12 +22,13 @@ import {
   isPoolName,
   isServerName,
 } from '../pool/index.ts'
-import type { Engine } from '../serf/index.ts'
-import { askBalancers } from '../cluster/index.ts'
+import type { Call, PeerQueries } from '../cluster/index.ts'
 import type { PoolBelowMinimum, ServerCounts } from '../messages/index.ts'
 
 /** Maximum wait for an answer. Balancers ask HAProxy first. */
 const ANSWER_MS = 1_000
+/** Time limit for the answers to a stopping service, and the minimum time from one query to the next. */
+export const QUERY_MS = 250
 const DRAIN_PAGES_MAX = 256
 
 /** A server in one pool or, if `pool` is undefined, in all pools. */
@@ -80,14 +72,6 @@ export interface LastServerUse {
   readonly long: number
 }
 
-export type OperatorDrainRequest =
-  /** Asks about a server. */
-  | ({ readonly op: 'look' } & DrainTarget)
-  /** Stores a record. The answer is the same as for `look`. */
-  | { readonly op: 'put'; readonly record: DrainRecord }
-  /** Asks for the records from this index on, including tombstones. */
-  | { readonly op: 'list'; readonly from: number }
-
 export interface DrainAnswer {
   /** Number of servers to which the request applies. */
   readonly servers: number
@@ -120,32 +104,125 @@ export function findPoolBelowMinimum(
   return undefined
 }
 
-/** The result lacks balancers that do not answer in time. */
-export function askAboutPool(
-  serf: Engine,
-  request: PoolRequest,
-): Promise<ReadonlyMap<string, PoolAnswer>> {
-  const payload = encodeServiceRequest(request)
-  return askBalancers(serf, { name: 'muster-drain', payload, timeoutMs: ANSWER_MS }, decodePoolAnswer)
+const POOL = validated(isPoolName)
+const IP = validated(
+  (json): json is string => typeof json === 'string' && isIP(json) !== 0 && !json.includes('%'),
+)
+const PORT = validated((json): json is number => isIndex(json) && json <= 65_535)
+const SERVER_COUNTS = validOrUndefined(
+  row<ServerCounts>({ pool: POOL, has: count(), drained: count(), min: count() }),
+)
+
+const SERVICE_USE = jsonObject<ServiceDrainAnswer>({
+  sessions: ['c', count()],
+  hasStickyClients: ['b', trueOrAbsent],
+  poolBelowMinimum: ['m', SERVER_COUNTS],
+})
+
+/** Asks who still uses a stopping service. */
+export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
+  name: 'service-use',
+  request: row<ServiceDrainRequest>({ ip: IP, port: PORT, phase: oneOf(['drain', 'out']) }),
+  answer: {
+    write: SERVICE_USE.write,
+    // An invalid answer counts as 1 open request, so that no process is stopped too early.
+    read: json => {
+      const answer = SERVICE_USE.read(json)
+      return answer === INVALID ? { sessions: 1, hasStickyClients: false } : answer
+    },
+  },
+  timeoutMs: QUERY_MS,
 }
 
-/** The result lacks balancers that do not answer in time. */
-export function askAboutDrain(
-  serf: Engine,
-  request: Exclude<OperatorDrainRequest, { readonly op: 'list' }>,
-): Promise<ReadonlyMap<string, DrainAnswer>> {
-  return askBalancers(serf, queryFor(request), decodeOperatorDrainAnswer)
+/** Asks about a service's place in its pool. */
+export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
+  name: 'pool',
+  request: row<PoolRequest>({
+    ip: IP,
+    port: PORT,
+    phase: oneOf(['in', 'turn', 'last', 'close']),
+    pool: POOL,
+  }),
+  answer: jsonObject<PoolAnswer>({
+    hasPool: ['p', trueOrAbsent],
+    isInTraffic: ['t', trueOrAbsent],
+    isDrained: ['d', trueOrAbsent],
+    awaits: ['w', optional(text())],
+    failed: ['f', optional(count())],
+    last: ['l', optional(row<LastServerUse>({ patienceMs: count(), open: count(), long: count() }))],
+    requests: ['r', count()],
+    errors5xx: ['e', count()],
+    otherRequests: ['or', count()],
+    otherErrors5xx: ['oe', count()],
+  }),
+  timeoutMs: ANSWER_MS,
+}
+
+const DRAIN_ANSWER = jsonObject<DrainAnswer>({
+  servers: ['n', count()],
+  sessions: ['c', count()],
+  oldestMs: ['o', optional(count())],
+  getsNewClients: ['t', trueOrAbsent],
+  hasStickyClients: ['b', trueOrAbsent],
+  suspendedIn: ['h', validOrUndefined(POOL)],
+  poolBelowMinimum: ['m', SERVER_COUNTS],
+  record: ['r', validOrUndefined(DRAIN_RECORD)],
+})
+
+/** Asks about a server that an operator wants to drain. It changes nothing. */
+export const LOOK_CALL: Call<DrainTarget, DrainAnswer> = {
+  name: 'drain-look',
+  request: row<DrainTarget>({ server: validated(isServerName), pool: optional(POOL, '') }),
+  answer: DRAIN_ANSWER,
+  timeoutMs: ANSWER_MS,
+}
+
+/** Stores an operator's drain, or its tombstone. */
+export const PUT_CALL: Call<DrainRecord, DrainAnswer> = {
+  name: 'drain-put',
+  request: DRAIN_RECORD,
+  answer: DRAIN_ANSWER,
+  timeoutMs: ANSWER_MS,
+}
+
+/** Some of a balancer's records. `next` is the index of the next record, unless the page is the last. */
+interface RecordPage {
+  readonly records: readonly DrainRecord[]
+  readonly next?: number | undefined
+}
+
+/** Asks for the records from an index on, including tombstones. */
+export const LIST_CALL: Call<number, RecordPage> = {
+  name: 'drain-list',
+  request: validated(isIndex),
+  answer: row<RecordPage>({
+    records: {
+      write: records => records.map(DRAIN_RECORD.write),
+      read: json =>
+        Array.isArray(json)
+          ? json.map(DRAIN_RECORD.read).filter(record => record !== INVALID)
+          : INVALID,
+    },
+    next: validOrUndefined(validated(isIndex), 0),
+  }),
+  timeoutMs: ANSWER_MS,
+}
+
+/** Returns the records from an index on that fit into one answer. */
+export function pageOf(all: readonly DrainRecord[], from: number): RecordPage {
+  const fitting = valuesThatFit(all.slice(from).map(DRAIN_RECORD.write), 40) // 40 bytes for `next`
+  const next = from + fitting.length
+  return { records: all.slice(from, next), next: next < all.length ? next : undefined }
 }
 
 /** Collects the latest record about each server from all balancers, including tombstones. */
-export async function askForRecords(serf: Engine, nowMs: number) {
+export async function askForRecords(peers: PeerQueries, nowMs: number) {
   const records = new DrainRecords()
   const answered = new Set<string>()
   let from = 0
   for (let page = 0; page < DRAIN_PAGES_MAX; page++) {
-    const answers = await askBalancers(serf, queryFor({ op: 'list', from }), decodeDrainsPage)
     const nextIndexes: number[] = []
-    for (const [balancer, answer] of answers) {
+    for (const [balancer, answer] of await peers.askBalancers(LIST_CALL, from)) {
       answered.add(balancer)
       for (const record of answer.records) records.put(record, nowMs)
       if (answer.next !== undefined && answer.next > from) nextIndexes.push(answer.next)
@@ -156,143 +233,6 @@ export async function askForRecords(serf: Engine, nowMs: number) {
   return { records, answered }
 }
 
-function queryFor(request: OperatorDrainRequest) {
-  const payload = encodeOperatorDrainRequest(request)
-  return { name: 'muster-drains', payload, timeoutMs: ANSWER_MS } as const
-}
-
-export function encodeServiceRequest(request: ServiceDrainRequest | PoolRequest): Uint8Array {
-  const { ip, port, phase } = request
-  const pool = 'pool' in request ? ` ${request.pool}` : ''
-  return Buffer.from(`${ip} ${port}${phase === 'drain' ? '' : ` ${phase}`}${pool}`)
-}
-
-const SERVICE_REQUEST = /^([0-9a-fA-F:.]{2,45}) (\d{1,5})(?: (out)| (in|turn|last|close) (\S+))?$/
-
-export function decodeServiceRequest(
-  payload: Uint8Array,
-): ServiceDrainRequest | PoolRequest | undefined {
-  const message = Buffer.from(payload.subarray(0, 128)).toString('latin1')
-  const [found, ip = '', port, out, phase, pool] = SERVICE_REQUEST.exec(message) ?? []
-  if (found === undefined) return undefined
-  const address = { ip, port: Number(port) }
-  if (phase === undefined) return { ...address, phase: out === undefined ? 'drain' : 'out' }
-  return isPoolName(pool) ? { ...address, phase: phase as PoolRequest['phase'], pool } : undefined
-}
-
-const POOL_ANSWER = jsonObject<PoolAnswer>({
-  hasPool: ['p', trueOrAbsent],
-  isInTraffic: ['t', trueOrAbsent],
-  isDrained: ['d', trueOrAbsent],
-  awaits: ['w', optional(text())],
-  failed: ['f', optional(count())],
-  last: ['l', optional(row<LastServerUse>({ patienceMs: count(), open: count(), long: count() }))],
-  requests: ['r', count()],
-  errors5xx: ['e', count()],
-  otherRequests: ['or', count()],
-  otherErrors5xx: ['oe', count()],
-})
-
-export function encodePoolAnswer(answer: PoolAnswer): Uint8Array {
-  return encodeJson(POOL_ANSWER.write(answer))
-}
-
-function decodePoolAnswer(payload: Uint8Array): PoolAnswer | undefined {
-  const answer = POOL_ANSWER.read(decodeJson(payload))
-  return answer === INVALID ? undefined : answer
-}
-
-/**
- * While new clients can come, reports at least 1 open request, so that the service is not
- * stopped.
- */
-export function encodeServiceDrainAnswer(answer: Omit<DrainAnswer, 'servers'>): Uint8Array {
-  const { sessions, getsNewClients, hasStickyClients, poolBelowMinimum } = answer
-  const fields: (number | string)[] = [getsNewClients ? Math.max(1, sessions) : sessions]
-  if (hasStickyClients || poolBelowMinimum !== undefined) fields.push(hasStickyClients ? 1 : 0)
-  if (poolBelowMinimum !== undefined) {
-    const { pool, has, drained, min } = poolBelowMinimum
-    fields.push(pool, has, drained, min)
-  }
-  return Buffer.from(fields.join(' '))
-}
-
-/** An invalid answer counts as 1 open request, so that no process is stopped too early. */
-export function decodeServiceDrainAnswer(payload: Uint8Array): ServiceDrainAnswer {
-  const message = Buffer.from(payload.subarray(0, 128)).toString('latin1')
-  const match = /^(\d{1,9})(?: ([01])(?: (\S{1,48}) (\d{1,6}) (\d{1,6}) (\d{1,6}))?)?$/.exec(message)
-  const [, sessions = '1', sticky, pool, has, drained, min] = match ?? []
-  return {
-    sessions: Number(sessions),
-    hasStickyClients: sticky === '1',
-    poolBelowMinimum: isPoolName(pool)
-      ? { pool, has: Number(has), drained: Number(drained), min: Number(min) }
-      : undefined,
-  }
-}
-
-export function encodeOperatorDrainRequest(request: OperatorDrainRequest): Uint8Array {
-  if (request.op === 'look') return encodeJson(['look', request.server, request.pool ?? ''])
-  if (request.op === 'put') return encodeJson(['put', DRAIN_RECORD.write(request.record)])
-  return encodeJson(['list', request.from])
-}
-
-export function decodeOperatorDrainRequest(payload: Uint8Array): OperatorDrainRequest | undefined {
-  const value = decodeJson(payload)
-  if (!Array.isArray(value)) return undefined
-  const [op, argument, pool] = value as unknown[]
-  if (op === 'look' && isServerName(argument)) {
-    if (pool === '') return { op, server: argument }
-    return isPoolName(pool) ? { op, server: argument, pool } : undefined
-  }
-  if (op === 'put') {
-    const record = DRAIN_RECORD.read(argument)
-    return record === INVALID ? undefined : { op, record }
-  }
-  return op === 'list' && isCount(argument) ? { op, from: argument } : undefined
-}
-
-const POOL = validated(isPoolName)
-
-const ANSWER = jsonObject<DrainAnswer>({
-  servers: ['n', count()],
-  sessions: ['c', count()],
-  oldestMs: ['o', optional(count())],
-  getsNewClients: ['t', trueOrAbsent],
-  hasStickyClients: ['b', trueOrAbsent],
-  suspendedIn: ['h', validOrUndefined(POOL)],
-  poolBelowMinimum: [
-    'm',
-    validOrUndefined(row<ServerCounts>({ pool: POOL, has: count(), drained: count(), min: count() })),
-  ],
-  record: ['r', validOrUndefined(DRAIN_RECORD)],
-})
-
-export function encodeOperatorDrainAnswer(answer: DrainAnswer): Uint8Array {
-  return encodeJson(ANSWER.write(answer))
-}
-
-/** @returns undefined if the answer is invalid; then its balancer counts as silent */
-export function decodeOperatorDrainAnswer(payload: Uint8Array): DrainAnswer | undefined {
-  const answer = ANSWER.read(decodeJson(payload))
-  return answer === INVALID ? undefined : answer
-}
-
-export function encodeDrainsPage(records: readonly DrainRecord[], from: number): Uint8Array {
-  const page = valuesThatFit(records.slice(from).map(DRAIN_RECORD.write), 40) // 40 bytes for `next`
-  const next = from + page.length
-  return encodeJson(next < records.length ? [page, next] : [page])
-}
-
-/** Returns the records of a page and, unless it is the last one, the index of the next record. */
-export function decodeDrainsPage(payload: Uint8Array) {
-  const value = decodeJson(payload)
-  if (!Array.isArray(value) || !Array.isArray(value[0])) return undefined
-  const [page, next] = value as [unknown[], unknown]
-  const records = page.map(DRAIN_RECORD.read).filter(record => record !== INVALID)
-  return { records, next: isCount(next) ? next : undefined }
-}
-
-function isCount(value: unknown): value is number {
+function isIndex(value: unknown): value is number {
   return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 && value <= 1e9
 }

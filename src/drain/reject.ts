@@ -1,9 +1,9 @@
 import { RefusedError } from '../api/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
-import { balancersIn } from '../cluster/index.ts'
+import { balancersIn, type PeerQueries } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
-import { askAboutDrain, askAboutPool, findPoolBelowMinimum } from './queries.ts'
+import { findPoolBelowMinimum, LOOK_CALL, POOL_CALL } from './queries.ts'
 
 /** Answers can be lost. */
 const TRIES = 3
@@ -13,19 +13,19 @@ const TRIES = 3
  * @throws RefusedError, also if there are balancers and none answers
  */
 export async function assertMayReject(
-  serf: Engine,
+  { serf, peers }: { readonly serf: Engine; readonly peers: PeerQueries },
   instances: readonly ServiceStatus[],
 ): Promise<void> {
   const { name: server, ip } = serf.local()
   for (const { endpoint, instance } of instances) {
     if (endpoint === undefined || balancersIn(serf).length === 0) continue
     const { pool, port } = endpoint
-    const looks = await untilAnswered(() => askAboutDrain(serf, { op: 'look', server, pool }))
+    const looks = await untilAnswered(() => peers.askBalancers(LOOK_CALL, { server, pool }))
     const reason = findPoolBelowMinimum(looks)
     if (reason !== undefined) throw new RefusedError(toSentence(reason), reason)
     // Of two last servers that are rejected at once, only one gets its turn.
     const request = { phase: 'turn', pool, port, ip: instance?.ip ?? ip } as const
-    const turns = await untilAnswered(() => askAboutPool(serf, request))
+    const turns = await untilAnswered(() => peers.askBalancers(POOL_CALL, request))
     const awaited = [...turns.values()].find(({ awaits }) => awaits !== undefined)?.awaits
     if (awaited !== undefined)
       throw new RefusedError(`pool ${pool} needs ${server} until ${awaited} takes traffic`)

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Clock } from '../base/index.ts'
-import { isOwnQuery } from '../cluster/tags/balancers.ts'
-import { decodeServiceDrainAnswer } from './queries.ts'
+import type { ServiceDrainAnswer } from './queries.ts'
 import { type QueryBalancers, type WaitOptions, waitUntilUnused } from './service-drain.ts'
 
 /** Every wait is over at once, and that much later. */
@@ -26,6 +25,16 @@ interface FakeBalancers {
   readonly ask: QueryBalancers
 }
 
+/** @param text `REQUESTS[ STICKY[ POOL HAS DRAINED MIN]]` */
+function answerFrom(text: string): ServiceDrainAnswer {
+  const [sessions, sticky, pool, has, drained, min] = text.split(' ')
+  const poolBelowMinimum =
+    pool === undefined
+      ? undefined
+      : { pool, has: Number(has), drained: Number(drained), min: Number(min) }
+  return { sessions: Number(sessions), hasStickyClients: sticky === '1', poolBelowMinimum }
+}
+
 /**
  * Balancers that give these answers, question by question; the last answer stays. `undefined`: the
  * balancer does not answer.
@@ -33,7 +42,7 @@ interface FakeBalancers {
 function cluster(answers: Record<string, readonly (string | undefined)[]>): FakeBalancers {
   const answerOf = ([name, all]: readonly [string, readonly (string | undefined)[]], round: number) => {
     const text = all[Math.min(round, all.length - 1)]
-    return text === undefined ? [] : [[name, decodeServiceDrainAnswer(Buffer.from(text))] as const]
+    return text === undefined ? [] : [[name, answerFrom(text)] as const]
   }
   const made: FakeBalancers = {
     alive: Object.keys(answers),
@@ -153,9 +162,4 @@ test('a drain ends at once in a cluster without balancers', async () => {
     silent: [],
     poolBelowMinimum: undefined,
   })
-})
-
-test("Muster's own queries are recognized, so that they can be hidden from event handlers", () => {
-  const named = (name: string) => isOwnQuery({ kind: 'query', name })
-  expect(['muster-drain', 'muster-drains', 'load'].map(named)).toEqual([true, true, false])
 })

@@ -4,10 +4,13 @@
  */
 import { type Clock, sleep } from '../base/index.ts'
 import type { PoolBelowMinimum } from '../messages/index.ts'
-import { findPoolBelowMinimum, type ServiceDrainAnswer, type ServiceDrainRequest } from './queries.ts'
+import {
+  findPoolBelowMinimum,
+  QUERY_MS,
+  type ServiceDrainAnswer,
+  type ServiceDrainRequest,
+} from './queries.ts'
 
-/** Time limit for the answers to a query, and the minimum time from one query to the next. */
-export const QUERY_MS = 250
 /**
  * The time from one query to the next doubles up to this maximum. More queries would overload
  * gossip, which can spread only about ten new ones a second (docs/decisions/0004).

@@ -30,7 +30,7 @@ import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
 import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
-import { mayHaveServers } from '../../cluster/index.ts'
+import { mayHaveServers, type PeerQueries } from '../../cluster/index.ts'
 import {
   type Admission,
   admit,
@@ -56,6 +56,7 @@ interface StartDeps extends Omit<Deps, 'random'> {
   readonly containers: ContainerWatcher | undefined
   readonly routes: RouteClaims
   readonly serf: Engine
+  readonly peers: PeerQueries
   /** Undefined if a real Serf agent does the gossip. */
   readonly gossip: Serf | undefined
   readonly supervisor: Supervisor
@@ -66,6 +67,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly containers: ContainerWatcher | undefined
   readonly routes: RouteClaims
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly journal: Journal
   readonly balancer: Balancer
   readonly view: ServerView
@@ -394,6 +396,7 @@ export async function startBalancing(
     clock,
     log,
     serf,
+    peers: deps.peers,
     containers,
     routes,
     pings,

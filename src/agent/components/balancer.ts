@@ -1,7 +1,6 @@
 import { join } from 'node:path'
 import type { Certificates } from '../../acme/index.ts'
 import { componentLog } from '../../base/index.ts'
-import type { Peers } from '../../cluster/index.ts'
 import type { CertificateMessage } from '../../messages/index.ts'
 import type { ContainerWatcher, RouteClaims } from '../../providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
@@ -29,19 +28,14 @@ export function checkBalancer({ config, clock, log }: HostContext): Promise<void
 export async function startBalancer(
   node: NodeContext,
   parts: {
-    peers: Peers
     dashboard: Dashboard
     containers: ContainerWatcher | undefined
     routes: RouteClaims
   },
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
-  const {
-    peers: { askBalancer },
-    dashboard,
-    containers,
-    routes,
-  } = parts
+  const { dashboard, containers, routes } = parts
+  const { askBalancer } = node.peers
   const generations = new Generations(join(config.state_dir, 'generations'), node)
   const inForce = config.balancer && (await generations.load(config.balancer))
   const certificates =

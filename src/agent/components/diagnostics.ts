@@ -44,6 +44,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts): Sources {
     clock,
     log,
     serf,
+    peers: node.peers,
     journal,
     balancer: balancing,
     others: new OtherAgents(node),

@@ -4,7 +4,6 @@ import {
   isOwnQuery,
   keyWarnings,
   NodeTags,
-  type Peers,
   pingBalancers,
   startEngine,
   startJoining,
@@ -56,6 +55,8 @@ export async function startGossip(
   const earlyEvents = collectEarlyEvents(serf, joinsNow)
   const node = serf.local().name // with `engine: serf`, it can differ from `node.name`
   const config = { ...host.config, node: { ...host.config.node, name: node } }
+  const backend = () => components.backend()
+  const peers = await startPeers(config, { ...host, serf, ring: keyring, backend }, scope)
   components.add({
     api: { 'GET /v1/members': () => ({ members: serf.members().map(memberReport) }) },
     warnings: () => keyWarnings(config),
@@ -71,20 +72,11 @@ export async function startGossip(
     serf,
     gossip,
     keyring,
+    peers,
     tags,
     firstTags,
     earlyEvents,
   }
-}
-
-/** Lets this agent ask other agents, and answer them. */
-export async function connectPeers(node: NodeContext): Promise<Peers> {
-  const { config, log, serf, keyring, scope, components } = node
-  return await startPeers(
-    config,
-    { log, serf, ring: keyring, backend: () => components.backend() },
-    scope,
-  )
 }
 
 /** Gossips each change of this node's services. */

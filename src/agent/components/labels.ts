@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import type { NodeTags, Peers } from '../../cluster/index.ts'
+import type { NodeTags } from '../../cluster/index.ts'
 import {
   type ContainerWatcher,
   followRoutes,
@@ -64,10 +64,9 @@ export function followLabelRoutes(
     routes: RouteClaims
     containers: ContainerWatcher | undefined
     configuring: Configuring
-    peers: Peers
   },
 ): void {
   if (node.config.balancer === undefined) return
-  const askNode = node.keyring && parts.peers.askNode
+  const askNode = node.keyring && node.peers.askNode
   followRoutes(parts.routes, { ...node, ...parts, askNode }, node.scope)
 }

@@ -5,18 +5,14 @@ import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test, vi } from 'vitest'
 import type * as z from 'zod'
 import { type Log, seededRandom, systemClock } from '../../base/index.ts'
-import type { Engine, QueryAnswer } from '../../serf/index.ts'
+import type { Engine } from '../../serf/index.ts'
 import { type ServiceSpec, specOf, startSupervisor, type Supervisor } from '../../supervisor/index.ts'
 import { service as schema } from '../../supervisor/schema.ts'
-import {
-  decodeServiceRequest,
-  encodeOperatorDrainAnswer,
-  encodePoolAnswer,
-  encodeServiceDrainAnswer,
-} from '../../drain/queries.ts'
+import { POOL_CALL, SERVICE_CALL } from '../../drain/queries.ts'
 import { NodeTags } from '../../cluster/tags/node-tags.ts'
 import type { Journal } from '../../journal/index.ts'
 import { HostServices } from './services.ts'
+import type { PeerQueries } from '../../cluster/index.ts'
 
 // Real processes under a real supervisor; the cluster is one balancer that says how many requests
 // are left.
@@ -62,35 +58,23 @@ const log: Log = {
   child: () => log,
 }
 
-function cluster(): Engine {
+function cluster(): { serf: Engine; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
-  async function* answers(question: Uint8Array): AsyncIterable<QueryAnswer> {
-    const request = decodeServiceRequest(question)
-    if (request !== undefined && 'pool' in request) {
-      const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
-      const payload = encodePoolAnswer({ hasPool: true, isInTraffic: true, isDrained: false, ...none })
-      return yield { kind: 'response', from: 'lb', payload }
-    }
-    if (request === undefined) {
-      const use = { servers: 1, sessions: 0, getsNewClients: true, hasStickyClients: false }
-      return yield { kind: 'response', from: 'lb', payload: encodeOperatorDrainAnswer(use) }
-    }
+  const answerTo = (call: unknown, { phase }: { phase?: string }) => {
+    const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
+    if (call === POOL_CALL) return { hasPool: true, isInTraffic: true, isDrained: false, ...none }
+    if (call !== SERVICE_CALL)
+      return { servers: 1, sessions: 0, getsNewClients: true, hasStickyClients: false }
     asked++
-    const isOut = request?.phase === 'out'
-    const answer = {
-      servers: 1,
-      sessions: isOut ? 0 : left,
-      getsNewClients: false,
-      hasStickyClients: false,
-    }
-    yield { kind: 'response', from: 'lb', payload: encodeServiceDrainAnswer(answer) }
+    return { sessions: phase === 'out' ? 0 : left, hasStickyClients: false }
   }
-  const engine = {
+  const serf = {
     local: () => local,
     members: () => [local, { ...local, name: 'lb', tags: { role: 'balancer' } }],
-    query: async ({ payload }: { payload: Uint8Array }) => answers(payload),
   }
-  return engine as unknown as Engine
+  const askBalancers = async (call: unknown, request: object) =>
+    new Map([['lb', answerTo(call, request)]])
+  return { serf, peers: { askBalancers } } as never
 }
 
 /**
@@ -130,7 +114,7 @@ async function host(
   await started.setServices('configuration', services)
   const journal = { append: () => 0 } as unknown as Journal
   const tags = new NodeTags({}, services, { log, supervisor: started, file: undefined })
-  const parts = { ...deps, serf: cluster(), supervisor: started, tags, journal }
+  const parts = { ...deps, ...cluster(), supervisor: started, tags, journal }
   const unready = () => started.services().filter(({ state }) => state !== 'ready')
   await vi.waitFor(() => expect([lines().length, unready()]).toEqual([services.length, []]), PATIENT)
   const host = new HostServices(parts)

@@ -13,7 +13,13 @@ import {
 } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { assertMayReject, LeavingServices } from '../../drain/index.ts'
-import { assertTagsFit, balancersIn, type NodeTags, untilStarted } from '../../cluster/index.ts'
+import {
+  assertTagsFit,
+  balancersIn,
+  type NodeTags,
+  type PeerQueries,
+  untilStarted,
+} from '../../cluster/index.ts'
 import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
 import { envFileChanges, rolloutOf, withCurrentEnvFiles } from '../../deploy/index.ts'
 
@@ -88,6 +94,7 @@ async function stopOrKill(
 
 interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags
   readonly journal: Journal
@@ -206,10 +213,10 @@ export class HostServices {
    * with errors. @throws NotFoundError, RefusedError if a pool would have too few servers
    */
   async reject(service: string, user = 'operator'): Promise<void> {
-    const { serf, tags, journal } = this.#deps
+    const { tags, journal } = this.#deps
     const instances = this.#instancesOf(service)
     const record = { kind: 'command', actor: user, command: `reject ${service}` } as const
-    await assertMayReject(serf, instances).catch((failure: unknown) => {
+    await assertMayReject(this.#deps, instances).catch((failure: unknown) => {
       const refusal = messageOf(failure)
       journal.append({ ...record, outcome: `refused: ${refusal}`, refusal })
       throw failure
@@ -228,13 +235,14 @@ export class HostServices {
 
   /** Tells how far the last change of a service is. @throws NotFoundError */
   async rollout(service: string): Promise<RolloutReport> {
-    const { serf, clock } = this.#deps
+    const { serf, peers, clock } = this.#deps
     const all = this.#instancesOf(service)
     const reportOf = (name: string) => {
       const instances = all.filter(one => one.name === name)
       const warning = this.#leavingServices.warnings.get(name)
       return rolloutOf(name, {
         serf,
+        peers,
         clock,
         instances,
         warning,

@@ -1,10 +1,19 @@
 import { type ApiBackend, NotFoundError, RefusedError, toRawRequest } from '../../api/index.ts'
 import { askPeer, type RingKeys, startPeerApi } from '../../api/server.ts'
-import { componentLog, formatAddress, type Log, messageOf, type Scope } from '../../base/index.ts'
+import {
+  type Clock,
+  componentLog,
+  formatAddress,
+  type Log,
+  messageOf,
+  type Scope,
+} from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
+import { type PeerQueries, peerQueries } from './queries.ts'
 
 interface PeersDeps {
+  readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
   /** Undefined if gossip is not encrypted. */
@@ -12,7 +21,8 @@ interface PeersDeps {
   readonly backend: () => ApiBackend | undefined
 }
 
-export interface Peers {
+/** The one way to ask other agents: by a Serf query for short data, by HTTPS for long data. */
+export interface Peers extends PeerQueries {
   /** Sends a request to another agent. */
   readonly askNode: ApiBackend['askNode']
   /** Asks another balancer for its certificates. Undefined without a ring key or a balancer key. */
@@ -25,7 +35,7 @@ export interface Peers {
  */
 export async function startPeers(
   { cluster, api }: Pick<AgentConfig, 'cluster' | 'api'>,
-  { log, serf, ring, backend }: PeersDeps,
+  { clock, log, serf, ring, backend }: PeersDeps,
   scope: Scope,
 ): Promise<Peers> {
   const { balancer_key: balancerKey } = cluster
@@ -53,6 +63,7 @@ export async function startPeers(
     }
   const askAsBalancer = ring && balancerKey && ask({ keys: [balancerKey] })
   return {
+    ...peerQueries({ serf, clock, log }),
     askNode: ask(ring),
     askBalancer: askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
   }

@@ -95,7 +95,7 @@ export type ServiceFacts = RowOf<typeof SERVICE> & {
   readonly lines?: readonly string[]
 }
 
-export function isWell({ state, isFrozen, failure }: ServiceFacts): boolean {
+export function isWell({ state, isFrozen, failure }: RowOf<typeof SERVICE>): boolean {
   return state === 'ready' && !isFrozen && failure === undefined
 }
 

@@ -1,19 +1,9 @@
-/** The Serf query `muster-harm`: a balancer tells the others its harm, and they answer with theirs. */
+/** A balancer tells the others its harm, and they answer with theirs. */
 import type { Verdict } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
-import {
-  count,
-  decodeJson,
-  encodeJson,
-  flag,
-  INVALID,
-  oneOf,
-  optional,
-  row,
-  text,
-} from '../../codec/index.ts'
+import { count, encodeJson, flag, oneOf, optional, row, text } from '../../codec/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { answerQuery, askBalancers, balancersIn, otherBalancers } from '../../cluster/index.ts'
+import { balancersIn, type Call, otherBalancers, type PeerQueries } from '../../cluster/index.ts'
 import { RECENT_MS } from '../findings/cases.ts'
 import { EFFECT_CODES } from '../findings/effects.ts'
 import type { BalancerHarm } from './harm.ts'
@@ -21,6 +11,7 @@ import { type NamedHarm, verdictOf } from './verdict.ts'
 
 interface Deps {
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly clock: Clock
 }
 
@@ -42,7 +33,14 @@ const MESSAGE = row({
   rate: count(),
 })
 
-const ANSWER_MS = 1_000
+/** A node that is no balancer asks without a message of its own. */
+const HARM_CALL: Call<HarmMessage | undefined, HarmMessage> = {
+  name: 'harm',
+  request: optional<HarmMessage>({ write, read: MESSAGE.read }, 0),
+  answer: { write, read: MESSAGE.read },
+  timeoutMs: 1_000,
+}
+
 /** A message can get lost. So it is repeated while there is harm, and counts only for some time. */
 const REPEAT_MS = 10_000
 const VALID_MS = 35_000
@@ -64,9 +62,10 @@ export class OtherBalancers {
 
   /** @returns a function that stops answering */
   answer(own: () => HarmMessage): () => void {
-    return answerQuery(this.#deps.serf, 'muster-harm', payload => {
-      this.#store(decode(payload, this.#deps.clock))
-      return Promise.resolve(encode(own(), this.#deps.clock))
+    const { peers, clock } = this.#deps
+    return peers.answer(HARM_CALL, async message => {
+      this.#store(message && flipTimes(message, clock))
+      return flipTimes(own(), clock)
     })
   }
 
@@ -93,7 +92,7 @@ export class OtherBalancers {
     if (others.length === 0 || (key === this.#sent.key && clock.nowMs() - this.#sent.atMs < pauseMs))
       return
     this.#sent = { key, atMs: clock.nowMs() }
-    for (const message of await ask(this.#deps, encode(own, clock))) this.#store(message)
+    for (const message of await ask(this.#deps, own)) this.#store(message)
   }
 
   #store(message: HarmMessage | undefined): void {
@@ -106,27 +105,21 @@ export class OtherBalancers {
 
 /** Asks the balancers for the headline, on a node that is not a balancer. @returns undefined if no balancer answers */
 export async function askForVerdict(deps: Deps): Promise<Verdict | undefined> {
-  const messages = balancersIn(deps.serf).length === 0 ? [] : await ask(deps, encodeJson([]))
+  const messages = balancersIn(deps.serf).length === 0 ? [] : await ask(deps)
   return messages.length === 0 ? undefined : verdictOf(messages)
 }
 
-async function ask({ serf, clock }: Deps, payload: Uint8Array): Promise<HarmMessage[]> {
-  const query = { name: 'muster-harm', payload, timeoutMs: ANSWER_MS } as const
+async function ask({ peers, clock }: Deps, own?: HarmMessage): Promise<HarmMessage[]> {
   // The query fails if gossip has stopped.
-  const answers = await askBalancers(serf, query, answer => decode(answer, clock)).catch(() => [])
-  return [...answers].map(([balancer, message]) => ({ ...message, balancer }))
+  const answers = await peers.askBalancers(HARM_CALL, own && flipTimes(own, clock)).catch(() => [])
+  return [...answers].map(([balancer, message]) => ({ ...flipTimes(message, clock), balancer }))
 }
 
-function encode(message: HarmMessage, clock: Clock): Uint8Array {
-  const payload = encodeJson(MESSAGE.write(flipTimes(message, clock)))
+function write(message: HarmMessage): unknown {
+  const json = MESSAGE.write(message)
   // `MESSAGE` limits characters, but a character can have several bytes.
-  const isTooLong = payload.length > MESSAGE_BYTES_MAX && message.detail !== ''
-  return isTooLong ? encode({ ...message, detail: '' }, clock) : payload
-}
-
-function decode(payload: Uint8Array, clock: Clock): HarmMessage | undefined {
-  const message = MESSAGE.read(decodeJson(payload))
-  return message === INVALID ? undefined : flipTimes(message, clock)
+  const isTooLong = encodeJson(json).length > MESSAGE_BYTES_MAX
+  return isTooLong ? MESSAGE.write({ ...message, detail: '' }) : json
 }
 
 /** Turns times into ages, and ages into times. */

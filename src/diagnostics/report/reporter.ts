@@ -100,7 +100,7 @@ export class Reporter {
     const { journal, config } = deps
     this.#deps = deps
     this.past = new Past(journal)
-    this.#others = new OtherBalancers({ serf, clock }, () => this.wake())
+    this.#others = new OtherBalancers(deps.sources, () => this.wake())
     this.#onHarm = new OnHarm({
       clock,
       log,

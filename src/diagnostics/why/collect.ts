@@ -17,7 +17,7 @@ import type {
 import { toBalancerProblem } from '../../messages/index.ts'
 import { localFacts } from './local-facts.ts'
 import { ASK_ALL_MAX, canBeAsked } from './other-agents.ts'
-import { askAgents, EVERYTHING } from './query.ts'
+import { askAgents, EVERYTHING } from './messages.ts'
 import type { Sources } from './sources.ts'
 import { matchesMember, nameInJournal } from './search-term.ts'
 
@@ -131,8 +131,8 @@ function askOthers(
     )
   const balancers = balancer === undefined ? otherBalancers(serf) : []
   return Promise.all([
-    askAgents(sources, nodes, searchTerm ?? EVERYTHING),
-    askAgents(sources, balancers, searchTerm ?? self),
+    askAgents(sources.peers, nodes, searchTerm ?? EVERYTHING),
+    askAgents(sources.peers, balancers, searchTerm ?? self),
   ])
 }
 

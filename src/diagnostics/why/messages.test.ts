@@ -1,8 +1,17 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../base/index.ts'
-import type { ServerFacts, ServiceFacts } from '../findings/facts.ts'
-import { isOwnQuery } from '../../cluster/tags/balancers.ts'
-import { decodeWhyAnswer, decodeWhyRequest, encodeWhyAnswer, encodeWhyRequest } from './messages.ts'
+import type { AgentFacts, ServerFacts, ServiceFacts } from '../findings/facts.ts'
+import { decodeJson, encodeJson, INVALID } from '../../codec/index.ts'
+import { factsFrom, WHY_CALL } from './messages.ts'
+
+const encodeWhyAnswer = (facts: AgentFacts) => encodeJson(WHY_CALL.answer.write(facts))
+const encodeWhyRequest = (term: string) => encodeJson(WHY_CALL.request.write(term))
+const decodeWhyRequest = (bytes: Uint8Array) => WHY_CALL.request.read(decodeJson(bytes))
+
+function decodeWhyAnswer(from: string, bytes: Uint8Array): AgentFacts | undefined {
+  const answer = WHY_CALL.answer.read(decodeJson(bytes))
+  return answer === INVALID ? undefined : factsFrom(from, answer)
+}
 
 const SERVER: ServerFacts = {
   ...{
@@ -62,7 +71,7 @@ test('an answer is the same after decoding, and has the name of the agent that s
   expect(decodeWhyRequest(encodeWhyRequest('10.0.0.7:3000'))).toBe('10.0.0.7:3000')
 })
 
-test('the bytes of an answer stay the same, and answers of older agents are read', () => {
+test('the bytes of an answer stay the same', () => {
   const { probe: _, drift: __, ...server } = SERVER
   const rows = [
     '["s","app","backoff",60000,2,812,"exit status 3","web",3000,"no database",1,[3000,3001],["GET /up","connect ECONNREFUSED",0,"",2,0],"exit status 4",0,0]',
@@ -71,14 +80,6 @@ test('the bytes of an answer stay the same, and answers of older agents are read
   ]
   const answer = encodeWhyAnswer({ services: [SERVICE], servers: [server], pools: [POOL] })
   expect(Buffer.from(answer).toString()).toBe(`[${rows.join(',')}]`)
-  const older = rows
-    .join(',')
-    .replace(',2,0],"exit status 4",0,0]', ',2]]')
-    .replace('10000,0]', '10000]')
-    .replace(',"announced"]', ']')
-  const { why: ___, ...told } = server
-  const read = decodeWhyAnswer('lb-1', Buffer.from(`[${older}]`))
-  expect([read?.services[0]?.name, read?.pools, read?.servers]).toEqual(['app', [POOL], [told]])
 })
 
 test('an answer always fits into a Serf query, and servers with a problem are kept first', () => {
@@ -123,18 +124,14 @@ test('any bytes can be decoded, and invalid rows are skipped', () => {
     '[["b"]]',
     '[["s",1,2]]',
     '["look"]',
-    '["look",""]',
-    `["look","${'x'.repeat(300)}"]`,
+    '""',
+    `"${'x'.repeat(300)}"`,
   ]) {
-    expect(decodeWhyRequest(Buffer.from(text))).toBeUndefined()
+    expect(decodeWhyRequest(Buffer.from(text))).toBe(INVALID)
     const read = decodeWhyAnswer('x', Buffer.from(text))
     expect([undefined, 0]).toContain(
       read && read.servers.length + read.services.length + read.pools.length,
     )
   }
   expect(decodeWhyAnswer('x', Buffer.alloc(2_000, '['))).toBeUndefined()
-})
-
-test('the query of muster why is recognized, so that it is hidden from event handlers and muster monitor', () => {
-  expect(isOwnQuery({ kind: 'query', name: 'muster-why' })).toBe(true)
 })

@@ -1,14 +1,14 @@
-import type { Clock, Log } from '../../base/index.ts'
-import { poolsIn } from '../../cluster/index.ts'
+import type { Clock } from '../../base/index.ts'
+import { NODES_ASKED_MAX, type PeerQueries, poolsIn } from '../../cluster/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import { type AgentFacts, isWell } from '../findings/facts.ts'
 import { unreadyPool } from '../findings/cases.ts'
-import { AGENTS_MAX, askAgents, EVERYTHING } from './query.ts'
+import { askAgents, EVERYTHING } from './messages.ts'
 
 interface OtherAgentsDeps {
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly clock: Clock
-  readonly log: Log
 }
 
 /** In a cluster with more members, those that seem well are not asked. */
@@ -84,13 +84,13 @@ export class OtherAgents {
     const atMs = this.#deps.clock.nowMs()
     const rankOf = (member: SerfMember) =>
       this.#answers.get(member.name)?.atMs ?? (unreadyPool({ member }) === undefined ? atMs : 0)
-    const asked = members.toSorted((a, b) => rankOf(a) - rankOf(b)).slice(0, AGENTS_MAX)
+    const asked = members.toSorted((a, b) => rankOf(a) - rankOf(b)).slice(0, NODES_ASKED_MAX)
     const store = (member: SerfMember, services: Answer['services']) =>
       this.#answers.set(member.name, { state: stateOf(member), atMs, services })
     // Until the answer comes, the last one counts, and the member is not asked a second time.
     for (const member of asked) store(member, this.lastAnswers().get(member.name)?.services ?? [])
     const names = asked.map(({ name }) => name)
-    const { answers } = await askAgents(this.#deps, names, EVERYTHING)
+    const { answers } = await askAgents(this.#deps.peers, names, EVERYTHING)
     for (const member of asked) {
       const isNewest = this.#answers.get(member.name)?.atMs === atMs
       const answer = answers.get(member.name)

@@ -9,6 +9,7 @@ import type { Balancer, BalancerStatus, ServerStatistics } from '../../haproxy/i
 import type { TrafficMeter } from '../traffic/traffic-meter.ts'
 import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/index.ts'
 import type { OtherAgents } from './other-agents.ts'
+import type { PeerQueries } from '../../cluster/index.ts'
 
 /** The facts that the balancer of this node provides. */
 export interface BalancerSource {
@@ -25,6 +26,7 @@ export interface Sources {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
+  readonly peers: PeerQueries
   readonly others: OtherAgents
   readonly hasJoinList: boolean
   readonly journal: Pick<Journal, 'read' | 'problem'>

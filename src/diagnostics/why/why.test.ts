@@ -9,6 +9,7 @@ import { OtherAgents } from './other-agents.ts'
 import { quickReport, whyReport } from './why.ts'
 import type { Sources } from './sources.ts'
 import { SERVER, withFacts, withRandomSentences } from '../../../test/support/sample-facts.ts'
+import { peerQueries } from '../../cluster/index.ts'
 
 const member = (name: string, ip: string, tags: Record<string, string>) =>
   ({ name, ip, port: 7946, tags, status: 'alive', goneAtMs: 0 }) as unknown as SerfMember
@@ -70,6 +71,7 @@ function sources(...others: SerfMember[]): Sources {
         for (const from of filters.nodes) yield { kind: 'ack', from }
       })(),
   }
+  const peers = peerQueries({ serf: serf as never, clock, log: silentLog })
   return {
     ...{
       clock,
@@ -82,7 +84,8 @@ function sources(...others: SerfMember[]): Sources {
       serf: serf as never,
       journal: { read: async () => ({ records: [] }) as never, problem: undefined },
     },
-    others: new OtherAgents({ serf: serf as never, clock, log: silentLog }),
+    peers,
+    others: new OtherAgents({ serf: serf as never, clock, peers }),
     drains: async () => [],
     balancer: {
       status: () => STATUS,
