@@ -1,4 +1,5 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
@@ -19,7 +20,7 @@ beforeEach(() => {
   folder = mkdtempSync(join(tmpdir(), 'draining-'))
 })
 // A balancer may still write its drains there.
-afterEach(() => rmSync(folder, { recursive: true, force: true, maxRetries: 9 }))
+afterEach(() => rm(folder, { recursive: true, force: true, maxRetries: 9 }))
 
 /** A cluster whose queries reach every balancer that is there, and the balancers' own pools. */
 class FakeCluster {
