@@ -7,7 +7,7 @@ import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import { type Effect, EFFECT_CODES, EFFECTS } from '../findings/effects.ts'
 import { causeOf, effectOf } from '../findings/finding.ts'
 import { toSentence } from '../../messages/index.ts'
-import { TrafficWatch } from './traffic-watch.ts'
+import { TrafficWatch } from '../traffic/traffic-watch.ts'
 import { inHeadline, inSentence, type MergedFinding, wordsOf } from './headline.ts'
 
 /** The least harm is first. */

@@ -1,7 +1,7 @@
 import { sumOf } from '../../base/index.ts'
 import type { NotableVisitors } from '../../haproxy/index.ts'
-import { isAbandoned } from '../traffic/early-ends.ts'
-import { RECENT_READINGS, type Reading } from '../traffic/traffic-meter.ts'
+import { isAbandoned } from './early-ends.ts'
+import { RECENT_READINGS, type Reading } from './traffic-meter.ts'
 import type { Warning } from '../../messages/index.ts'
 import { RequestCauses } from './request-causes.ts'
 
