@@ -13,6 +13,7 @@ export interface AddressWarning {
   readonly present: string
 }
 
+/** Any message that has a field `code`. */
 export type CodedMessage =
   | Reason
   | Rollout
@@ -77,7 +78,7 @@ export interface ServerCounts {
 export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
   readonly code: 'below-minimum'
   readonly balancer: string
-  /** The same number as `drained`. Journals contain this name, so it must not change. */
+  /** The same number as `drained`. */
   readonly without: number
   readonly left: number
 }
@@ -126,6 +127,7 @@ export type GuestRefusal = { readonly member: string } & (
   | { readonly code: 'member-unconfirmed'; readonly server: string; readonly address: string }
 )
 
+/** True if a balancer has refused labels or tags of a member. */
 export function isGuestRefusal(warning: Warning | undefined): warning is GuestRefusal {
   return warning !== undefined && 'member' in warning && ('site' in warning || 'server' in warning)
 }
@@ -146,6 +148,7 @@ export interface RequestCause {
   readonly tookMs: number
 }
 
+/** A trouble that a part of the agent has noticed. A rule in `diagnostics` turns it into a finding. */
 export type Warning =
   | GuestRefusal
   | SerfWarning
@@ -214,6 +217,7 @@ const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
   EACCES: 'disk',
 }
 
+/** Finds the code for an error of the balancer. Unknown errors get `balancer-problem`. */
 export function toBalancerProblem({ code, message }: Problem): BalancerProblem {
   return { code: PROBLEMS[code] ?? 'balancer-problem', message }
 }

@@ -16,58 +16,63 @@ const NOW = Date.parse('2026-11-21T12:00:00Z')
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString()
 
 export const TRAFFIC = {
-  ...{
-    sessions: 0,
-    queued: 0,
-    perSecond: 14,
-    requests: 900,
-    errors5xx: 0,
-    connectErrors: 0,
-    responseErrors: 0,
-  },
-  ...{ retries: 0, redispatches: 0, quietMs: 0, responseMs: 1, totalMs: 1 },
+  sessions: 0,
+  queued: 0,
+  perSecond: 14,
+  requests: 900,
+  errors5xx: 0,
+  connectErrors: 0,
+  responseErrors: 0,
+  retries: 0,
+  redispatches: 0,
+  quietMs: 0,
+  responseMs: 1,
+  totalMs: 1,
 }
 export const GOOD = { status: 'L7OK', code: 200, tookMs: 1, words: 'Layer7 check passed', failed: 0 }
 export const BAD = { status: 'L7STS', code: 500, tookMs: 1, words: 'Internal Server Error', failed: 3 }
 
 export const SERVER: ServerFacts = {
-  ...{
-    balancer: 'lb-1',
-    pool: 'web',
-    name: 'web-2',
-    address: '10.0.0.7:3000',
-    state: 'ready',
-    slot: 'slot1',
-  },
-  ...{
-    reason: 'announced ready',
-    why: 'announced',
-    weight: 1,
-    haproxyWeight: 1,
-    status: 'UP',
-    statusAgeMs: 42_000,
-    downs: 0,
-  },
-  ...{ check: GOOD, traffic: TRAFFIC },
+  balancer: 'lb-1',
+  pool: 'web',
+  name: 'web-2',
+  address: '10.0.0.7:3000',
+  state: 'ready',
+  slot: 'slot1',
+  reason: 'announced ready',
+  why: 'announced',
+  weight: 1,
+  haproxyWeight: 1,
+  status: 'UP',
+  statusAgeMs: 42_000,
+  downs: 0,
+  check: GOOD,
+  traffic: TRAFFIC,
 }
 export const DOWN: ServerFacts = { ...SERVER, state: 'down', status: 'DOWN', check: BAD }
 export const MEMBER: MemberFacts = {
-  ...{ name: 'web-2', address: '10.0.0.7:7946', status: 'alive', tags: { 'pool.web': '3000' } },
-  ...{ statusAgeMs: 9_000, failures: 0, isUnstable: false, refused: [] },
+  name: 'web-2',
+  address: '10.0.0.7:7946',
+  status: 'alive',
+  tags: { 'pool.web': '3000' },
+  statusAgeMs: 9_000,
+  failures: 0,
+  isUnstable: false,
+  refused: [],
   endpoints: [{ pool: 'web', port: 3000, weight: undefined, state: 'ready' }],
 }
 export const SERVICE: ServiceFacts = {
-  ...{
-    node: 'web-2',
-    name: 'app',
-    state: 'ready',
-    stateAgeMs: 60_000,
-    restarts: 0,
-    pid: 812,
-    pool: 'web',
-    port: 3000,
-  },
-  ...{ lastLine: 'no database', isFrozen: false, listens: [3000] },
+  node: 'web-2',
+  name: 'app',
+  state: 'ready',
+  stateAgeMs: 60_000,
+  restarts: 0,
+  pid: 812,
+  pool: 'web',
+  port: 3000,
+  lastLine: 'no database',
+  isFrozen: false,
+  listens: [3000],
 }
 export const POOL = {
   balancer: 'lb-1',
@@ -78,7 +83,12 @@ export const POOL = {
   holdMs: 10_000,
 }
 export const CLUSTER = {
-  ...{ alive: 4, failed: [], failedTogether: 0, left: 0, balancers: ['lb-1'], isAlone: false },
+  alive: 4,
+  failed: [],
+  failedTogether: 0,
+  left: 0,
+  balancers: ['lb-1'],
+  isAlone: false,
   warnings: [],
 }
 export const BALANCER = {
@@ -90,27 +100,30 @@ export const BALANCER = {
   guards: [],
 }
 export const FACTS: Facts = {
-  ...{ searchTerm: 'web-2', node: 'lb-1', isAboutService: false },
-  ...{
-    members: [MEMBER],
-    servers: [SERVER],
-    services: [],
-    pools: [POOL],
-    balancer: BALANCER,
-    cluster: CLUSTER,
-  },
-  ...{ drains: [], nowMs: NOW, records: [], silent: [] },
+  searchTerm: 'web-2',
+  node: 'lb-1',
+  isAboutService: false,
+  members: [MEMBER],
+  servers: [SERVER],
+  services: [],
+  pools: [POOL],
+  balancer: BALANCER,
+  cluster: CLUSTER,
+  drains: [],
+  nowMs: NOW,
+  records: [],
+  silent: [],
 }
 export const DRAIN: DrainReport = {
-  ...{
-    server: 'web-2',
-    by: 'anna@lb-1',
-    since: ago(180),
-    reason: 'new disk',
-    forced: false,
-    takenBack: false,
-  },
-  ...{ sessions: 2, done: false, silent: [] },
+  server: 'web-2',
+  by: 'anna@lb-1',
+  since: ago(180),
+  reason: 'new disk',
+  forced: false,
+  takenBack: false,
+  sessions: 2,
+  done: false,
+  silent: [],
   balancers: [{ name: 'lb-1', sessions: 2, bound: false, open: false, confirmed: true }],
 }
 

@@ -87,14 +87,14 @@ function takeEvent({ event, data }: ReportEvent): void {
 function takeSample(sample: TrafficSample): void {
   const { atMs, total, servers = liveTraffic.peek()?.servers } = sample
   liveTraffic.value = { ...sample, servers }
-  const earlier = seconds.peek().filter(one => one.atMs < atMs)
+  const earlier = seconds.peek().filter(point => point.atMs < atMs)
   seconds.value = [...earlier.slice(-SECONDS_MAX), { ...total, atMs }]
   if (atMs - (hour.peek().at(-1)?.atMs ?? 0) < 10_000) return
   const last = seconds.peek().slice(-10)
   const mean = (name: 'requests' | 'failed') =>
-    last.reduce((sum, one) => sum + one[name], 0) / last.length
+    last.reduce((sum, point) => sum + point[name], 0) / last.length
   const point = { ...total, atMs, requests: mean('requests'), failed: mean('failed') }
-  hour.value = [...hour.peek().filter(one => one.atMs > atMs - HOUR_MS), point]
+  hour.value = [...hour.peek().filter(point => point.atMs > atMs - HOUR_MS), point]
 }
 
 function takeHistory(history: TrafficHistory): void {

@@ -159,7 +159,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
     )
   if (isCutOff) return null // the trouble is here, and a drain would not reach the other hosts
   const pools =
-    report.value?.pools.filter(({ servers }) => servers.some(one => one.name === name)) ?? []
+    report.value?.pools.filter(({ servers }) => servers.some(server => server.name === name)) ?? []
   return (
     <Action
       label="Drain"

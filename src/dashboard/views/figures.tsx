@@ -79,15 +79,15 @@ function Line({
 function lastTimeOf(name: Name, unit: string): string {
   if (recent.value.length === 0 || traffic.value === undefined) return 'not measured'
   if (traffic.value.total[name]) {
-    const most = Math.max(traffic.value.total[name], ...recent.value.map(one => one[name] ?? 0))
+    const most = Math.max(traffic.value.total[name], ...recent.value.map(point => point[name] ?? 0))
     return `peak ${amount(most)}${unit}`
   }
-  const last = recent.value.findLast(one => one[name])
+  const last = recent.value.findLast(point => point[name])
   return last ? `last at ${clock(last.atMs)}` : `none in ${duration(knownMs())}`
 }
 
 function usualOf(name: Name, unit: string, sinceMs = 0): string {
-  const valuesOf = (points: typeof recent.value) => points.flatMap(one => one[name] ?? [])
+  const valuesOf = (points: typeof recent.value) => points.flatMap(point => point[name] ?? [])
   const before = valuesOf(
     recent.value.filter(({ atMs }) => atMs > sinceMs - BEFORE_MS.from && atMs < sinceMs - BEFORE_MS.to),
   )

@@ -83,7 +83,7 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
   const { requests = 0, waiting = 0 } = traffic.value?.total ?? {}
   const rates = rows.map(({ ids }) => figuresOf(ids)?.requests ?? 0)
   const sum = rates.reduce((total, rate) => total + rate, 0)
-  const scale = BAND_PX / Math.max(10, sum, requests, ...recent.value.map(one => one.requests))
+  const scale = BAND_PX / Math.max(10, sum, requests, ...recent.value.map(point => point.requests))
   let top = balancer.y - (sum * scale) / 2
   const bands = rows.map((row, index) => {
     const width = (rates[index] ?? 0) * scale

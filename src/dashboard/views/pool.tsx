@@ -47,12 +47,14 @@ export function foundIn({ name, servers }: ReportPool): readonly ReportServer[] 
 export function figuresOf(ids: readonly string[]): Omit<Figures, 'waiting'> | undefined {
   const all = ids.flatMap(id => traffic.value?.servers?.[id] ?? [])
   if (all.length <= 1) return all[0]
-  const sum = (part: (one: Figures) => number) => all.reduce((total, one) => total + part(one), 0)
-  const timed = sum(one => (one.answerMs === undefined ? 0 : one.requests))
+  const sum = (part: (figures: Figures) => number) =>
+    all.reduce((total, figures) => total + part(figures), 0)
+  const timed = sum(figures => (figures.answerMs === undefined ? 0 : figures.requests))
   return {
-    requests: sum(one => one.requests),
-    failed: sum(one => one.failed),
-    answerMs: timed > 0 ? sum(one => (one.answerMs ?? 0) * one.requests) / timed : undefined,
+    requests: sum(figures => figures.requests),
+    failed: sum(figures => figures.failed),
+    answerMs:
+      timed > 0 ? sum(figures => (figures.answerMs ?? 0) * figures.requests) / timed : undefined,
   }
 }
 

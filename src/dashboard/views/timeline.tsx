@@ -19,7 +19,9 @@ const GAP_MS = 30_000
 /** The picture moves only each ten seconds. */
 const endMs = computed(() => Math.ceil(nowMs.value / 10_000) * 10_000)
 const scale = computed(() => {
-  const oldest = [hour.value[0], liveReport.value?.changes.at(-1)].map(one => one?.atMs ?? endMs.value)
+  const oldest = [hour.value[0], liveReport.value?.changes.at(-1)].map(
+    entry => entry?.atMs ?? endMs.value,
+  )
   return SCALES.find(({ spanMs }) => endMs.value - Math.min(...oldest) < spanMs) ?? WHOLE
 })
 
@@ -63,16 +65,16 @@ function Picture() {
   const shareOf = (atMs: number) => 1 - (endMs.value - atMs) / spanMs
   const top = 1.5 * Math.max(1, ...hour.value.map(({ requests }) => requests))
   const newest = seconds.peek().slice(-1)
-  const points = [...hour.value, ...newest.map(one => ({ ...one, atMs: endMs.value }))]
+  const points = [...hour.value, ...newest.map(point => ({ ...point, atMs: endMs.value }))]
   // One unit is a second. Each step of ten seconds begins at the height of the one before it.
   const area = (name: 'requests' | 'failed') => {
     const yOf = (value: number) => (HEIGHT - (value && Math.max(2, (HEIGHT * value) / top))).toFixed(1)
-    const steps = points.map((one, index) => {
+    const steps = points.map((point, index) => {
       const earlier = points[index - 1]
-      const isJoined = earlier !== undefined && one.atMs - earlier.atMs < GAP_MS
-      const from = isJoined ? earlier : { ...one, atMs: one.atMs - 10_000 }
-      const [x1, x2] = [from, one].map(({ atMs }) => Math.round((shareOf(atMs) * spanMs) / 1000))
-      return `M${x1} ${HEIGHT}V${yOf(from[name])}L${x2} ${yOf(one[name])}V${HEIGHT}z`
+      const isJoined = earlier !== undefined && point.atMs - earlier.atMs < GAP_MS
+      const from = isJoined ? earlier : { ...point, atMs: point.atMs - 10_000 }
+      const [x1, x2] = [from, point].map(({ atMs }) => Math.round((shareOf(atMs) * spanMs) / 1000))
+      return `M${x1} ${HEIGHT}V${yOf(from[name])}L${x2} ${yOf(point[name])}V${HEIGHT}z`
     })
     return steps.join('')
   }
@@ -82,8 +84,9 @@ function Picture() {
     .filter(atMs => Math.abs(shareOf(atMs) - 0.5) < 0.48)
   const changes = liveReport.value?.changes.filter(({ atMs }) => shareOf(atMs) > 0) ?? []
   const marks: typeof changes = []
-  for (const one of changes.toSorted((a, b) => Number(b.isTrouble) - Number(a.isTrouble)))
-    if (marks.every(({ atMs }) => Math.abs(atMs - one.atMs) >= MARK_SHARE * spanMs)) marks.push(one)
+  for (const change of changes.toSorted((a, b) => Number(b.isTrouble) - Number(a.isTrouble)))
+    if (marks.every(({ atMs }) => Math.abs(atMs - change.atMs) >= MARK_SHARE * spanMs))
+      marks.push(change)
   return (
     <svg aria-hidden="true">
       <rect class="ground" y={HEIGHT - 1} width="100%" height="1" />

@@ -44,12 +44,12 @@ export function makeCases(facts: Facts): Case[] {
   const makeCase = (name: string, node: string, server?: ServerFacts, service?: ServiceFacts): Case => {
     // A server's name, such as `web-2:3000`, can also be the whole name of a member.
     const member =
-      members.find(one => one.name === server?.name) ?? members.find(one => one.name === node)
+      members.find(({ name }) => name === server?.name) ?? members.find(({ name }) => name === node)
     used.add(member).add(service)
     const drain = findDrain(facts, server, member)
     const warning = findWarning(facts, member, service)
     const guard = facts.balancer?.guards.find(
-      one => one.server === server?.name && one.pool === server?.pool,
+      guard => guard.server === server?.name && guard.pool === server?.pool,
     )
     return { facts, name, server, member, service, drain, warning, guard }
   }
@@ -119,18 +119,19 @@ export function unknownPool({ facts: { pools, balancer }, member }: Case): strin
 }
 
 /** Returns the server's last command, if it was a drain that was refused recently. */
-export function refusedDrain(c: Case) {
-  const commands = c.facts.records.filter(record => record.kind === 'command')
-  const command = commands.findLast(({ server }) => isAbout(server, c))
+export function refusedDrain(about: Case) {
+  const commands = about.facts.records.filter(record => record.kind === 'command')
+  const command = commands.findLast(({ server }) => isAbout(server, about))
   const isRefused = command?.why?.code === 'below-minimum'
-  return command !== undefined && isRefused && isRecent(c, command.at) ? command : undefined
+  return command !== undefined && isRefused && isRecent(about, command.at) ? command : undefined
 }
 
 /** Counts how often the member has failed in the last ten minutes. */
-export function recentFailures(c: Case): number {
-  const records = c.facts.records.filter(record => record.kind === 'member')
+export function recentFailures(about: Case): number {
+  const records = about.facts.records.filter(record => record.kind === 'member')
   return records.filter(
-    ({ member, event, at }) => member === c.member?.name && event === 'failed' && isRecent(c, at),
+    ({ member, event, at }) =>
+      member === about.member?.name && event === 'failed' && isRecent(about, at),
   ).length
 }
 
@@ -139,8 +140,8 @@ function isRecent({ facts }: Case, at: string): boolean {
 }
 
 /** True if the server goes down repeatedly, and its status has changed recently. */
-export function isFlappingInHaproxy(c: Case): boolean {
-  const { downs = 0, statusAgeMs = Number.POSITIVE_INFINITY } = c.server ?? {}
+export function isFlappingInHaproxy(about: Case): boolean {
+  const { downs = 0, statusAgeMs = Number.POSITIVE_INFINITY } = about.server ?? {}
   return downs >= FLAPS_MIN && statusAgeMs < RECENT_MS
 }
 
@@ -183,7 +184,7 @@ function memberNameOf({ pool, name, address }: ServerFacts): string {
  */
 function nameOf({ node, name, pool, port }: ServiceFacts, { servers, isAboutService }: Facts): string {
   if (pool === undefined || isAboutService) return name
-  const isNodeInPool = servers.some(one => one.pool === pool && memberNameOf(one) === node)
+  const isNodeInPool = servers.some(server => server.pool === pool && memberNameOf(server) === node)
   return isNodeInPool && port !== undefined ? `${node}:${port}` : node
 }
 

@@ -269,7 +269,9 @@ const SITUATIONS: readonly Situation[] = [
     'not-ready',
     'wrong',
     service({
-      ...{ state: 'starting', reason: 'nothing listens on 10.0.0.7:3000 yet', lastLine: undefined },
+      state: 'starting',
+      reason: 'nothing listens on 10.0.0.7:3000 yet',
+      lastLine: undefined,
       probe: probe({ code: 200, body: 'hello' }),
     }),
     ['nothing listens on 10.0.0.7:3000 yet'],
@@ -693,7 +695,7 @@ test('doctor has one line for a service whose version was rejected', () => {
   expect(codesOf(findingsOf(facts))).toEqual(['warning wrong', 'leaving wished'])
 })
 
-test('a node that has another key than the cluster is not said to get no answer', () => {
+test('a node that has another key than the ring is not said to get no answer', () => {
   const warnings = [{ code: 'key-mismatch', ip: '10.0.0.9' }] as const
   const facts = withFacts(cluster({ isAlone: true, warnings }))
   expect(codesOf(findingsOf(facts))).toEqual(['key-mismatch wrong'])
@@ -720,11 +722,9 @@ test('if one of several services on a host crashes, there is one finding, and it
   const host = { ...MEMBER, name: 'lb-1', endpoints: [] }
   const [a, c] = [3001, 3003].map(port => ({ ...SERVICE, node: 'lb-1', name: `on-${port}`, port }))
   const facts = withFacts({
-    ...{
-      searchTerm: undefined,
-      members: [host],
-      servers: [{ ...SERVER, name: 'lb-1', address: '10.0.0.1:3001' }],
-    },
+    searchTerm: undefined,
+    members: [host],
+    servers: [{ ...SERVER, name: 'lb-1', address: '10.0.0.1:3001' }],
     services: [
       a as ServiceFacts,
       { ...(c as ServiceFacts), state: 'backoff', restarts: 6, reason: 'exit status 3' },
@@ -774,7 +774,10 @@ test("an operator's reason never adds or changes a finding", () => {
   const found = (reason: string) =>
     cases.map(facts => {
       const drained = { ...DRAIN, reason }
-      const told = facts.servers.map(one => ({ ...one, reason: `drained by anna@lb-1: ${reason}` }))
+      const told = facts.servers.map(server => ({
+        ...server,
+        reason: `drained by anna@lb-1: ${reason}`,
+      }))
       const command = record('command', {
         actor: 'anna',
         command: `drain web-2 --reason ${reason}`,

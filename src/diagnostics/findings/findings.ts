@@ -32,9 +32,9 @@ export function findingsOf(facts: Facts): Finding[] {
 /** Finds servers that their pools lack, because the service is not ready. */
 export function missingServers(cases: readonly Case[]): Case[] {
   return cases
-    .filter(one => one.server === undefined)
-    .filter(one => one.service !== undefined || unreadyPool(one) !== undefined)
-    .filter(one => caseFindings(one)[0]?.severity === 'wrong')
+    .filter(about => about.server === undefined)
+    .filter(about => about.service !== undefined || unreadyPool(about) !== undefined)
+    .filter(about => caseFindings(about)[0]?.severity === 'wrong')
 }
 
 /** A good state is reported only if it is the first finding. */
@@ -63,7 +63,7 @@ function nodeFindings(
   poolFindings: readonly Finding[],
   cases: readonly Case[],
 ): Finding[] {
-  const guard = facts.balancer?.guards.find(one => one.guard === 'mass disappearance')
+  const guard = facts.balancer?.guards.find(report => report.guard === 'mass disappearance')
   const nodeCase: Case = { facts, name: facts.node, guard }
   // The sentence of `haproxy-down` already contains the problem.
   const problem = isHaproxyDown(nodeCase) ? undefined : facts.balancer?.problem
@@ -79,7 +79,7 @@ function nodeFindings(
   const groups = [
     ...applyEach(NODE_RULES),
     ...poolFindings.filter(isNotableForNode).map(finding => [finding]),
-    ...cases.map(one => causesOf(caseFindings(one).filter(isNotableForNode))),
+    ...cases.map(about => causesOf(caseFindings(about).filter(isNotableForNode))),
     ...applyEach(NODE_MINOR_RULES),
   ]
   const findings = withoutDuplicates(worstFirst(groups))
@@ -90,7 +90,7 @@ function nodeFindings(
 /** Keeps the first finding of each severity. The others are mostly symptoms of it. */
 function causesOf(findings: readonly Finding[]): Finding[] {
   return findings.filter(
-    (one, index) => findings.findIndex(({ severity }) => severity === one.severity) === index,
+    (finding, index) => findings.findIndex(({ severity }) => severity === finding.severity) === index,
   )
 }
 
@@ -117,8 +117,8 @@ function nameIn(warning: Warning): string | undefined {
 }
 
 function poolFinding(facts: Facts, pool: PoolFacts, cases: readonly Case[]): Finding {
-  const inPool = cases.filter(one => poolsOf(one).includes(pool.name))
-  const firstFindings = inPool.map(one => caseFindings(one).slice(0, 1))
+  const inPool = cases.filter(about => poolsOf(about).includes(pool.name))
+  const firstFindings = inPool.map(about => caseFindings(about).slice(0, 1))
   const worst = worstFirst(firstFindings).find(({ severity }) => severity !== 'ok')
   const about: Case = {
     facts,

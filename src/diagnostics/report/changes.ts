@@ -27,7 +27,7 @@ export class Changes {
       ({ what, why, atMs, isBegun }) =>
         what === change.what && (why === change.why || isBegun) && record.at - atMs < HOUR_MS,
     )
-    const others = this.#list.filter(one => one !== earlier)
+    const others = this.#list.filter(listed => listed !== earlier)
     const isEnd = earlier?.isBegun && !change.isBegun
     const times = (earlier?.times ?? 0) + (isEnd ? 0 : 1)
     this.#list = [{ ...change, atMs: record.at, times }, ...others].slice(0, CHANGES_MAX)

@@ -46,8 +46,13 @@ function balancer() {
       })
       const pools = waiting > 0 ? ['web'] : []
       const own = tracker.judge({
-        ...{ atMs, node: 'lb', findings: mergeByHeadline([...causes, ...ofTraffic]) },
-        ...{ emptyPools: pools, waitingPools: pools, hasUnheardBalancer: false, newFailures: 0 },
+        atMs,
+        node: 'lb',
+        findings: mergeByHeadline([...causes, ...ofTraffic]),
+        emptyPools: pools,
+        waitingPools: pools,
+        hasUnheardBalancer: false,
+        newFailures: 0,
       })
       line = `${harmOf(own)}: ${headlineOf(verdictOf([{ ...own, balancer: 'lb' }]))}`
     }
@@ -141,8 +146,13 @@ test('the headline says how long HAProxy was frozen, although each reading has w
   for (let atMs = 2_000; atMs <= 24_000; atMs += 2_000) tracker.addSecond(atMs, undefined, 0)
   tracker.addSecond(25_000, reading, 0)
   const own = tracker.judge({
-    ...{ atMs: 25_000, node: 'lb', findings: [], emptyPools: [], waitingPools: [] },
-    ...{ hasUnheardBalancer: false, newFailures: 0 },
+    atMs: 25_000,
+    node: 'lb',
+    findings: [],
+    emptyPools: [],
+    waitingPools: [],
+    hasUnheardBalancer: false,
+    newFailures: 0,
   })
   expect(verdictOf([{ ...own, balancer: 'lb' }]).trouble).toBe('No request got through for 25 s.')
 })

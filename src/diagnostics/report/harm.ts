@@ -177,7 +177,8 @@ export class HarmTracker {
     const tallies = shown.map(({ tally }) => tally)
     return {
       ...NO_HARM,
-      trouble: shown.map(one => one.failureCause ?? one.cause?.words).findLast(Boolean) ?? '',
+      trouble:
+        shown.map(incident => incident.failureCause ?? incident.cause?.words).findLast(Boolean) ?? '',
       sinceMs: shown[0]?.sinceMs,
       untilMs: shown.at(-1)?.untilMs,
       failed: sumOf(tallies, 'failed'),

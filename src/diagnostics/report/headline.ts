@@ -38,9 +38,7 @@ export function inHeadline(findings: readonly MergedFinding[], isDown: boolean):
 /** Leaves out the findings that only follow from another one. */
 export function withoutSymptoms(findings: readonly MergedFinding[], isDown: boolean): MergedFinding[] {
   const isBlind = isDown || findings.some(({ code }) => DIAGNOSES[code].isBlinding)
-  return findings.filter(({ code, about }) =>
-    isBlind ? DIAGNOSES[code].isCertain && about.service?.name !== 'haproxy' : code !== 'requests-fail',
-  )
+  return findings.filter(({ code }) => (isBlind ? DIAGNOSES[code].isCertain : code !== 'requests-fail'))
 }
 
 /** Returns for example `web-1 and web-2 are frozen`, or `web-1 and web-2 were frozen`. */

@@ -46,9 +46,12 @@ export class OnHarm {
   async load(): Promise<void> {
     const { journal, clock } = this.#deps
     const { records } = await journal.read({ kinds: ['command'], subject: ON_HARM, limit: 20 })
-    const runs = records.flatMap(one =>
-      one.kind === 'command' && one.actor === ON_HARM
-        ? { harm: HARMS.find(harm => harm === one.why?.code) ?? 'none', isDone: one.outcome === 'done' }
+    const runs = records.flatMap(record =>
+      record.kind === 'command' && record.actor === ON_HARM
+        ? {
+            harm: HARMS.find(harm => harm === record.why?.code) ?? 'none',
+            isDone: record.outcome === 'done',
+          }
         : [],
     )
     this.#told = runs.at(-1)?.harm ?? 'none'

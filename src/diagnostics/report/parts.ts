@@ -22,11 +22,11 @@ const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt
 
 /** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
 export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: boolean): ReportPool[] {
-  const cases = makeCases(facts).filter(one => one.server !== undefined || isMissing(one))
-  const pairs = cases.flatMap(one => [...new Set(poolsOf(one))].map(pool => ({ pool, one })))
+  const cases = makeCases(facts).filter(about => about.server !== undefined || isMissing(about))
+  const pairs = cases.flatMap(about => [...new Set(poolsOf(about))].map(pool => ({ pool, about })))
   const byPool = groupBy(pairs, ({ pool }) => pool)
   return pools.map(({ name: pool, staticServers }) => {
-    const ofMembers = (byPool.get(pool) ?? []).map(({ one }) => serverFor(pool, one, canAskOthers))
+    const ofMembers = (byPool.get(pool) ?? []).map(({ about }) => serverFor(pool, about, canAskOthers))
     const ofTemplate = staticServers.map(
       ({ name, state, ...address }): ReportServer => ({
         id: `${pool}/${name}`,
@@ -108,10 +108,10 @@ export function serverOf({ about, worstServer }: Finding): string | undefined {
   return pool === undefined ? undefined : idOf(pool, subject)
 }
 
-/** Names the servers that take the requests of a server that is out. */
+/** Returns a sentence that names the servers that take the requests of a server that is out. */
 export function remainingServers(pools: readonly ReportPool[], id: string | undefined): string {
   const servers = pools.find(pool =>
-    pool.servers.some(one => one.id === id && one.state !== 'ready'),
+    pool.servers.some(server => server.id === id && server.state !== 'ready'),
   )?.servers
   const names = (servers ?? []).filter(({ state }) => state === 'ready').map(({ name }) => name)
   if (names.length === 0) return ''
@@ -133,6 +133,7 @@ export function summaryWithoutTrouble(pools: readonly ReportPool[]): string {
   return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${onPurpose}`
 }
 
+/** Lists this node, then the other balancers that have not left, each with its own problem. */
 export function balancersFor(
   { node, members }: Facts,
   all: readonly NamedHarm[],
@@ -140,7 +141,7 @@ export function balancersFor(
 ): ReportBalancer[] {
   const [ownProblem] = findings.flatMap(({ code }) => DIAGNOSES[code].balancerNote ?? [])
   const others = members.filter(
-    one => isBalancer(one.tags) && one.name !== node && one.status !== 'left',
+    member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
   )
   return [{ name: node, status: 'alive' }, ...others.toSorted((a, b) => byName(a.name, b.name))].map(
     ({ name, status }) => {
@@ -152,11 +153,13 @@ export function balancersFor(
   )
 }
 
+/** Lists the addresses on which HAProxy takes requests, such as `:443`. */
 export function addressesFor({ frontends }: BalancerSettings): string[] {
   const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
   return binds.map(bind => bind.split(' ')[0] as string) // parameters can follow the address
 }
 
+/** Lists the pool of each host name and path, with the end of its certificate. */
 export function routesFor(
   { frontends }: BalancerSettings,
   certificates: readonly CertificateMessage[],

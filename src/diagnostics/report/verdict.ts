@@ -70,7 +70,7 @@ function usersText(worst: NamedHarm, affected: readonly NamedHarm[], hasOthers: 
 /** Returns for example `Users waited for 4 s`. Empty if nothing was counted. */
 function tallyText(harms: readonly NamedHarm[], hasOthers: boolean): string {
   const failed = sumOf(harms, 'failed')
-  const waitedMs = 1_000 * Math.max(0, ...harms.map(one => one.waitedSeconds))
+  const waitedMs = 1_000 * Math.max(0, ...harms.map(harm => harm.waitedSeconds))
   const down = harms.find(({ downSeconds }) => downSeconds > 0)
   const parts: string[] = []
   if (down !== undefined)

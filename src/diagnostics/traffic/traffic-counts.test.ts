@@ -6,7 +6,9 @@ import { TrafficCounts } from './traffic-counts.ts'
 const ADDRESS = '10.0.0.7:3000'
 const statistics = (requests: number, errors5xx: number) =>
   ({
-    ...{ backend: 'web', server: 'slot1', address: ADDRESS },
+    backend: 'web',
+    server: 'slot1',
+    address: ADDRESS,
     traffic: { ...TRAFFIC, requests, errors5xx },
   }) as unknown as ServerStatistics
 const receipt = (method: Receipt['method']) =>

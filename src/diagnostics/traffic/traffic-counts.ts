@@ -13,9 +13,11 @@ export class TrafficCounts {
   /** @param statistics HAProxy's numbers after the change */
   recordStarts({ method, changes }: Receipt, statistics: readonly ServerStatistics[]): void {
     if (method === 'reload') return this.#atStart.clear() // HAProxy counts from 0
-    const started = new Set(changes.filter(one => one.before === null).map(one => one.address))
-    for (const one of statistics)
-      if (started.has(one.address ?? '')) this.#atStart.set(keyOf(one), one.traffic)
+    const started = new Set(
+      changes.filter(change => change.before === null).map(change => change.address),
+    )
+    for (const row of statistics)
+      if (started.has(row.address ?? '')) this.#atStart.set(keyOf(row), row.traffic)
   }
 
   sinceStart(server: ServerStatistics): ServerStatistics {

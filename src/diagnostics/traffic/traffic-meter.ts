@@ -168,7 +168,9 @@ export class TrafficMeter {
     const isCounted = ({ backend }: BackendCounters) =>
       pool === undefined || this.#deps.poolOfBackend(backend) === pool
     return sumOf(
-      worker.backends.filter(isCounted).map(one => countsSince(earlierOf(before, worker, one), one)),
+      worker.backends
+        .filter(isCounted)
+        .map(backend => countsSince(earlierOf(before, worker, backend), backend)),
       'failed',
     )
   }
@@ -180,19 +182,21 @@ export class TrafficMeter {
     const nameOf = ({ backend, server }: ServerStatistics) => `${backend}/${server}`
     const before = this.#statistics
     const atMs = clock.nowMs()
-    this.#statistics = { byName: new Map(all.map(one => [nameOf(one), one])), atMs }
+    this.#statistics = { byName: new Map(all.map(row => [nameOf(row), row])), atMs }
     if (before === undefined) return
     const groups = groupBy(
       all,
       ({ backend, address }) => `${poolOfBackend(backend) ?? backend} ${address}`,
     )
     const servers = [...groups].map(([key, group]): [string, ServerTraffic] => {
-      const counts = group.map(one => serverCountsSince(before.byName.get(nameOf(one)), one))
+      const counts = group.map(row => serverCountsSince(before.byName.get(nameOf(row)), row))
       const figures = sumFigures(counts, (atMs - before.atMs) / 1_000, sumOf(counts, 'queued'))
       const newest = { requests: sumOf(counts, 'requests'), failed: sumOf(counts, 'failed'), atMs }
-      const last = [newest, ...(this.#servers.get(key)?.last ?? [])].filter(one => one.requests > 0)
-      const isNeeded = (one: (typeof last)[number], index: number) =>
-        atMs - one.atMs < RECENT_READINGS * 1_000 ||
+      const last = [newest, ...(this.#servers.get(key)?.last ?? [])].filter(
+        reading => reading.requests > 0,
+      )
+      const isNeeded = (reading: (typeof last)[number], index: number) =>
+        atMs - reading.atMs < RECENT_READINGS * 1_000 ||
         sumOf(last.slice(0, index), 'requests') < REQUESTS_MIN
       const meanMs = Math.max(...counts.map(({ answerMs }) => answerMs))
       return [key, { figures, meanMs, last: last.filter(isNeeded) }]
@@ -209,11 +213,12 @@ export class TrafficMeter {
     for (let tries = 1; ; tries++) {
       const { pid, backends } = await this.#deps.workerCounters()
       const worker = { pid, backends: backends.filter(isForUsers) }
-      const before = (one: BackendCounters) => earlierOf(this.#worker, worker, one)?.unanswered ?? 0
-      if (tries < 3 && worker.backends.some(one => one.unanswered > before(one))) continue
-      const corrected = (one: BackendCounters) => ({
-        ...one,
-        unanswered: Math.max(one.unanswered, before(one)),
+      const before = (backend: BackendCounters) =>
+        earlierOf(this.#worker, worker, backend)?.unanswered ?? 0
+      if (tries < 3 && worker.backends.some(backend => backend.unanswered > before(backend))) continue
+      const corrected = (backend: BackendCounters) => ({
+        ...backend,
+        unanswered: Math.max(backend.unanswered, before(backend)),
       })
       return { pid, backends: worker.backends.map(corrected) }
     }
@@ -242,7 +247,9 @@ function earlierOf(
   now: WorkerCounters,
   { backend }: BackendCounters,
 ) {
-  return before?.pid === now.pid ? before?.backends.find(one => one.backend === backend) : undefined
+  return before?.pid === now.pid
+    ? before?.backends.find(counters => counters.backend === backend)
+    : undefined
 }
 
 function countsSince(before: BackendCounters | undefined, now: BackendCounters) {
@@ -280,7 +287,7 @@ function sumFigures(
   const perSecond = (count: number) => Math.round((count / seconds) * 10) / 10
   const requests = perSecond(sumOf(parts, 'requests'))
   const timed = parts.filter(({ answerMs }) => answerMs !== undefined)
-  const totalMs = timed.reduce((sum, one) => sum + one.requests * (one.answerMs ?? 0), 0)
+  const totalMs = timed.reduce((sum, figures) => sum + figures.requests * (figures.answerMs ?? 0), 0)
   const hasTime = requests >= ANSWER_RATE_MIN && sumOf(timed, 'requests') > 0
   const answerMs = hasTime ? Math.round(totalMs / sumOf(timed, 'requests')) : undefined
   return { requests, failed: perSecond(sumOf(parts, 'failed')), waiting, answerMs }

@@ -69,7 +69,7 @@ export class TrafficWatch {
     for (const [pool, { queued }] of Object.entries(this.#readings.at(-1)?.pools ?? {})) {
       const readings = this.#readings.flatMap(({ pools }) => pools[pool] ?? [])
       const failed = sumOf(readings, 'failedCount')
-      const queues = readings.slice(-QUEUE_READINGS).filter(one => one.queued > 0)
+      const queues = readings.slice(-QUEUE_READINGS).filter(reading => reading.queued > 0)
       if (queues.length === QUEUE_READINGS) warnings.push({ code: 'requests-queue', pool, queued })
       const cause = newCauses.find(cause => cause.pool === pool && cause.code !== 'answer-timed-out')
       if (failed > 0) warnings.push({ code: 'requests-fail', pool, failed, cause })
@@ -124,7 +124,7 @@ export class TrafficWatch {
   /** Returns the mean rate of a busy minute, if the last `seconds` after it had no request. */
   #rateBeforeSilence(seconds: number): number | undefined {
     const before = this.#rates.slice(-BUSY.seconds - seconds, -seconds)
-    const rate = Math.round(before.reduce((sum, one) => sum + one, 0) / BUSY.seconds)
+    const rate = Math.round(before.reduce((sum, requests) => sum + requests, 0) / BUSY.seconds)
     const wasBusy = rate >= BUSY.rateMin && before.filter(Boolean).length >= BUSY.activeSecondsMin
     return wasBusy && !this.#rates.slice(-seconds).some(Boolean) ? rate : undefined
   }

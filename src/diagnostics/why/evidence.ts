@@ -16,6 +16,7 @@ import { toOneLine, toSentence } from '../../messages/index.ts'
 const SHOW_ALL_MAX = 4
 const SHOWN_MAX = 40
 
+/** Returns one block of facts for each service, member, server, drain and guard that concerns the question. */
 export function evidenceOf(facts: Facts): WhyEvidence[] {
   const { node, cluster, balancer, journalProblem, searchTerm } = facts
   const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
@@ -23,24 +24,24 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
   const isRelevant = (name: string) =>
     isAboutNode ||
     name === searchTerm ||
-    subjects.some(one => one.name === name || one.address === name)
-  const services = selectShown(facts.services, one => one.state !== 'ready' || one.isFrozen)
+    subjects.some(subject => subject.name === name || subject.address === name)
+  const services = selectShown(facts.services, service => service.state !== 'ready' || service.isFrozen)
   const members = selectShown(
     facts.members,
-    one => one.status !== 'alive' || one.isUnstable || one.refused.length > 0,
+    member => member.status !== 'alive' || member.isUnstable || member.refused.length > 0,
   )
   const servers = selectShown(
     facts.servers,
-    one => one.state !== 'ready' || one.drift !== undefined || one.weight === 0,
+    server => server.state !== 'ready' || server.drift !== undefined || server.weight === 0,
   )
   const guards =
     balancer?.guards.filter(({ server }) => server === undefined || isRelevant(server)) ?? []
   return [
     ...services.flatMap(serviceEvidence),
-    ...members.map(one => memberEvidence(facts, one)),
+    ...members.map(member => memberEvidence(facts, member)),
     ...servers.flatMap(serverEvidence),
-    ...facts.drains.filter(({ server }) => isRelevant(server)).map(one => drainEvidence(node, one)),
-    ...guards.map(one => guardEvidence(node, one)),
+    ...facts.drains.filter(({ server }) => isRelevant(server)).map(drain => drainEvidence(node, drain)),
+    ...guards.map(guard => guardEvidence(node, guard)),
     ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
     ...(isAboutNode || cluster.warnings.length > 0 ? [clusterEvidence(facts)] : []),
     ...(journalProblem === undefined
@@ -49,14 +50,20 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
   ]
 }
 
-function selectShown<T>(all: readonly T[], hasProblem: (one: T) => boolean): readonly T[] {
+function selectShown<T>(all: readonly T[], hasProblem: (item: T) => boolean): readonly T[] {
   return (all.length <= SHOW_ALL_MAX ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
 }
 
 function serviceEvidence(service: ServiceFacts): WhyEvidence[] {
   const { node, name, state, stateAgeMs, pid, restarts, reason, pool, port } = service
   const process = block('process', name, node, {
-    ...{ state, sinceMs: stateAgeMs, pid, restarts, reason, pool, port },
+    state,
+    sinceMs: stateAgeMs,
+    pid,
+    restarts,
+    reason,
+    pool,
+    port,
     frozen: service.isFrozen || undefined,
     listens: service.listens?.map(String),
     lastFailure: service.failure,
@@ -67,7 +74,9 @@ function serviceEvidence(service: ServiceFacts): WhyEvidence[] {
 
 function memberEvidence({ node, cluster }: Facts, member: MemberFacts): WhyEvidence {
   const { name, status, statusAgeMs, address, refused, rival } = member
-  const hasOtherKey = cluster.warnings.some(one => one.code === 'key-mismatch' && one.member === name)
+  const hasOtherKey = cluster.warnings.some(
+    warning => warning.code === 'key-mismatch' && warning.member === name,
+  )
   return block('gossip', name, node, {
     status,
     sinceMs: statusAgeMs,
@@ -86,7 +95,14 @@ function serverEvidence(server: ServerFacts): WhyEvidence[] {
   const { balancer, check, traffic, drift, statusAgeMs } = server
   const name = `${server.pool}/${server.name}`
   const haproxy = block('haproxy', name, balancer, {
-    ...{ address, state, reason, slot, status, sinceMs: statusAgeMs, weight, haproxyWeight },
+    address,
+    state,
+    reason,
+    slot,
+    status,
+    sinceMs: statusAgeMs,
+    weight,
+    haproxyWeight,
     timesDown: downs,
     check: check?.status,
     checkCode: check?.code,
@@ -134,7 +150,7 @@ function balancerEvidence({ node, cluster }: Facts, balancer: BalancerFacts): Wh
     pid,
     reloads,
     problem: problem?.message,
-    generation: cluster.warnings.find(one => one.code === 'rolled-back')?.generation,
+    generation: cluster.warnings.find(warning => warning.code === 'rolled-back')?.generation,
     changedByHand: drifts.map(drift => `${drift.what}: ${toSentence(drift)}`),
     advice: missingSettings.map(toSentence),
   })
@@ -143,7 +159,6 @@ function balancerEvidence({ node, cluster }: Facts, balancer: BalancerFacts): Wh
 function clusterEvidence({ node, cluster }: Facts): WhyEvidence {
   const { alive, failed, left, balancers } = cluster
   const warnings = cluster.warnings.map(toSentence)
-  // `ring` is the API's name for the cluster.
   return block('ring', node, node, { alive, left, failed, balancers, warnings })
 }
 

@@ -92,7 +92,7 @@ async function serverFacts(
   const probed = new Set(candidates.slice(0, PROBES_MAX))
   const factsOf = async (server: PoolServer): Promise<ServerFacts> => {
     const { pool, name, reason, weight } = server
-    const drift = drifts.findLast(one => one.server === `${pool}/${name}`)
+    const drift = drifts.findLast(drift => drift.server === `${pool}/${name}`)
     const target = probed.has(server) ? checkTarget(balancer.settings().pools[pool], server) : undefined
     return {
       ...server,
@@ -142,18 +142,18 @@ function statisticsFor(
 ): Partial<ServerFacts> {
   const address = formatAddress(server)
   // A free slot in HAProxy keeps its last address, so the slot's name must match too.
-  const isSame = (one: ServerStatistics) =>
+  const isSame = (row: ServerStatistics) =>
     server.slot === undefined
-      ? one.address === address || one.server === server.name
-      : one.server === server.slot && one.address === address
+      ? row.address === address || row.server === server.name
+      : row.server === server.slot && row.address === address
   // If a user's template names the backend differently, search all backends.
   const found =
-    statistics.find(one => one.backend === server.pool && isSame(one)) ?? statistics.find(isSame)
+    statistics.find(row => row.backend === server.pool && isSame(row)) ?? statistics.find(isSame)
   if (found === undefined) return {}
   const { status, weight, check, statusAgeMs, traffic } = found
   // A pool has a second backend with the same servers, for requests that are unsafe to repeat.
   const unsafe = statistics.find(
-    one => one.backend === `${found.backend}.unsafe` && one.server === found.server,
+    row => row.backend === `${found.backend}.unsafe` && row.server === found.server,
   )
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
   return { status, haproxyWeight: weight, check, statusAgeMs, traffic: total }

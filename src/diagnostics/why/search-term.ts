@@ -9,6 +9,7 @@ export function matchesServer(searchTerm: string | undefined, server: NamedServe
   return searchTerm === undefined || searchTerm === server.pool || matchesName(searchTerm, server)
 }
 
+/** True if the search term means the member, or one of its servers or pools. @param defaultPool the pool of plain Serf members */
 export function matchesMember(searchTerm: string, member: SerfMember, defaultPool: string): boolean {
   const { name, ip, tags } = member
   if ([name, ip, formatAddress(member)].includes(searchTerm)) return true

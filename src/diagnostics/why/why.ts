@@ -21,7 +21,7 @@ const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4
 const FURTHER_FINDINGS_MAX = 32
 
-/** @throws NotFoundError if the cluster, HAProxy, this host and the journal all lack the name */
+/** @throws NotFoundError if the ring, HAProxy, this host and the journal all lack the name */
 export async function whyReport(sources: Sources, searchTerm: string | undefined): Promise<WhyReport> {
   const facts = await collectFacts(sources, searchTerm)
   const findings = withCertificate(findingsOf(facts), facts, sources)
@@ -47,8 +47,8 @@ export async function quickReport(sources: Sources) {
   const facts = await collectFacts(sources, undefined, { isQuick: true })
   const findings = findingsOf(facts).filter(finding => finding.severity !== 'ok' || isWarning(finding))
   const warnings = findings.filter(finding => isWarning(finding) || DIAGNOSES[finding.code].isNotice)
-  const missing = missingServers(makeCases(facts)).flatMap(one =>
-    poolsOf(one).map(pool => ({ pool, server: missingServerReport(one) })),
+  const missing = missingServers(makeCases(facts)).flatMap(about =>
+    poolsOf(about).map(pool => ({ pool, server: missingServerReport(about) })),
   )
   return { findings: findings.map(findingReport), warnings: warnings.map(sentenceOf), missing }
 }
@@ -116,7 +116,8 @@ function shortenRecord(record: HistoryRecord, { searchTerm, servers }: Facts): H
   const changes = changesIn(record)
   const name = searchTerm === undefined ? undefined : nameInJournal(searchTerm, servers)
   const matching = changes.filter(
-    one => name === undefined || [one['server'], one['address'], one['pool']].includes(name),
+    change =>
+      name === undefined || [change['server'], change['address'], change['pool']].includes(name),
   )
   // If no change matches the search term, the report has changes of other servers.
   return {
