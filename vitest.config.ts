@@ -50,7 +50,7 @@ export default defineConfig({
     exclude: [
       ...(process.env['OLD_AGENT'] ? [] : ['test/slow/previous-version.test.ts']), // npm run test:upgrade
       ...(process.env['DEPLOYS'] ? [] : ['test/slow/deploys.test.ts']), // npm run test:deploys
-      ...(process.env['LOGS'] ? [] : ['test/slow/logs.test.ts']), // npm run test:logs
+      ...(process.env['LOGS'] ? [] : ['test/e2e/logs.test.ts']), // npm run test:logs
       ...(process.env['IMPORT'] ? [] : ['test/e2e/import/traffic.test.ts']), // npm run test:import
     ],
     tags: [
