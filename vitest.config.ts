@@ -38,26 +38,32 @@ class LongestFirst extends BaseSequencer {
   }
 }
 
+const project = (name: string, ...folders: string[]) => ({
+  extends: true as const,
+  test: { name, include: folders.map(folder => `${folder}/**/*.test.ts`) },
+})
+
+/** A project says where a test lives, and a tag says what it costs. `scripts/test.mjs` chooses by both. */
 export default defineConfig({
   test: {
-    include: [
-      'src/**/*.test.ts',
-      'lab/**/*.test.ts',
-      'test/**/*.test.ts',
-      'examples/**/*.test.ts',
-      'schema/**/*.test.ts',
-    ],
-    exclude: [
-      ...(process.env['OLD_AGENT'] ? [] : ['test/slow/previous-version.test.ts']), // npm run test:upgrade
-      ...(process.env['DEPLOYS'] ? [] : ['test/slow/deploys.test.ts']), // npm run test:deploys
-      ...(process.env['LOGS'] ? [] : ['test/e2e/logs.test.ts']), // npm run test:logs
-      ...(process.env['IMPORT'] ? [] : ['test/e2e/import/traffic.test.ts']), // npm run test:import
+    projects: [
+      project('modules', 'src', 'lab', 'examples', 'schema', 'test/repository'),
+      project('e2e', 'test/e2e', 'test/interop'),
+      project('dashboard', 'test/dashboard'),
+      project('slow', 'test/slow'),
     ],
     tags: [
       {
-        name: 'long',
+        name: 'system',
         description:
-          'A long run, mostly with a whole system. `npm run test:long` runs these, `npm test` does not.',
+          'A test of a module that needs root or a system package. `npm run test:unit` leaves it out.',
+      },
+      { name: 'long', description: 'Runs in `npm run test:slow`, and not in `npm test`.' },
+      {
+        name: 'endurance',
+        description: 'A long test that repeats a quick one for minutes. It also has the tag `long`.',
+        timeout: 1_800_000,
+        skip: !process.argv.includes('long'), // for now: only on request
       },
     ],
     isolate: false,

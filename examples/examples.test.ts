@@ -8,7 +8,7 @@ const KEY = Buffer.alloc(32).toString('base64')
 
 test('every muster.yaml in examples is valid when it has a real key', () => {
   const paths = readdirSync(import.meta.dirname, { recursive: true, encoding: 'utf8' })
-  // Those of the lab need the files in its images: `npm run test:containers`.
+  // Those of the lab need the files in its images: `npm run test:package -- containers`.
   const files = paths.filter(path => path.endsWith('muster.yaml') && !path.startsWith('lab/'))
   expect(files.length).toBeGreaterThan(2)
   for (const path of files) {

@@ -3,7 +3,7 @@
 # be sourced, after setting
 #   package     haproxy                              what debootstrap is asked for
 #   program     usr/sbin/haproxy                     its program in the root
-#   script      test:haproxy                         how a person starts the sourcing script
+#   script      test:slow                            how a person starts the sourcing script
 #   inside_id   the user's number outside of all namespaces
 # Each root is made once, by debootstrap, and kept in node_modules/.cache/$package. Nothing in it is run but the program,
 # on the libraries there: files, addresses and processes are the host's. Needs to be root while a root is missing.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh scripts/with-parts.sh demo|test|bench|page|package|package-test|container-test|haproxy-matrix|serf-matrix -- command…
+# sh scripts/with-parts.sh demo|unit|test|slow|package|package-test|bench|picture -- command…
 #
 # Runs a command with everything it needs, so that `npm run demo` and `npm test` work as the first command in a fresh
 # clone: node modules from the lock file, the build, and the system packages that packages.txt lists for it. On Debian
@@ -7,7 +7,7 @@
 # With CI=true a missing part is a failure.
 set -eu
 
-use=${1:?usage: with-parts.sh demo|test|bench|page|package|package-test|container-test|haproxy-matrix|serf-matrix -- command…}
+use=${1:?usage: with-parts.sh demo|unit|test|slow|package|package-test|bench|picture -- command…}
 shift
 [ "${1:-}" != -- ] || shift
 cd "$(dirname "$0")/.."
@@ -31,18 +31,16 @@ need_node() {
   }
 }
 
+# Installs only if a package of the lock file is missing, or has another version. Optional ones are for other platforms.
 need_modules() {
-  stamp=node_modules/.muster-lock
-  lock=$(cksum <package-lock.json)
-  if [ -f $stamp ] && [ "$(cat $stamp)" = "$lock" ]; then return; fi
-  # Installed by hand, and later than the lock file: take it as it is.
-  if [ ! -f $stamp ] && [ -n "$(find node_modules/.package-lock.json -newer package-lock.json 2>/dev/null)" ]; then
-    printf '%s\n' "$lock" >$stamp
-    return
-  fi
+  node -e '
+    const installed = require("./node_modules/.package-lock.json").packages
+    const wanted = Object.entries(require("./package-lock.json").packages).filter(([path]) => path !== "")
+    const isThere = ([path, { version, optional }]) => (installed[path] ? installed[path].version === version : optional)
+    process.exit(wanted.every(isThere) ? 0 : 1)
+  ' 2>/dev/null && return
   say 'installing node modules from the lock file'
   npm ci --include=dev --no-audit --no-fund --loglevel=error >&2
-  printf '%s\n' "$lock" >$stamp
 }
 
 need_build() {
@@ -146,7 +144,7 @@ need_packages() {
   if [ "${CI:-}" = true ]; then exit 1; fi
   case $use in
     demo) command -v haproxy >/dev/null || exit 1 ;;
-    *) say 'going on; tests that need them are reported as not run' ;;
+    *) say 'going on; what needs them will fail or be skipped. npm run test:unit needs none of them' ;;
   esac
 }
 

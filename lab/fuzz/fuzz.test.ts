@@ -1,4 +1,4 @@
-/** A short form of `npm run fuzz`: `npm test` reads its corpora, and `npm run test:long` also changes them. */
+/** A short form of `npm run fuzz`: `npm test` reads its corpora, and `npm run test:slow` also changes them. */
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, expect, test } from 'vitest'

@@ -25,7 +25,7 @@ export interface Target<S extends Sample = Sample> {
   readonly bytesMax?: number
   /** Its part of all cases; what is quick gets more. */
   readonly share: number
-  /** The number of cases in `npm run test:long`. They take two seconds or less. */
+  /** The number of cases in `npm run test:slow`. They take two seconds or less. */
   readonly casesInTest: number
   /** How many cases one state lives for; 1 when nothing is kept. A case is replayed from the start of its state. */
   readonly stateCases: number

@@ -1,4 +1,5 @@
 /** Ordinary web applications work with the built-in template: streams, slow forms, gRPC, an own error page. */
+// @module-tag system
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { request } from 'node:http'

@@ -1,4 +1,5 @@
 /** The user's own lines for HAProxy, `balancer.extra`. */
+// @module-tag system
 import { readFile } from 'node:fs/promises'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, get, rig, web } from '../../test/support/index.ts'

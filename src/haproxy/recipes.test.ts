@@ -1,4 +1,5 @@
 /** The recipes of docs/sites.md do what their titles say, on a real HAProxy. */
+// @module-tag system
 import { readFileSync } from 'node:fs'
 import { afterEach, expect, test } from 'vitest'
 import { parse } from 'yaml'

@@ -1,4 +1,5 @@
 /** A request is repeated only because its server has died, and then once (docs/decisions/0022). */
+// @module-tag system
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'

@@ -1,4 +1,5 @@
 /** Visitors are strangers: no header of theirs is believed, and each gets a bounded share. */
+// @module-tag system
 import { once } from 'node:events'
 import { request } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'

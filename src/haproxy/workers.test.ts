@@ -1,4 +1,5 @@
 /** HAProxy's workers are the processes that handle requests. */
+// @module-tag system
 import { spawn } from 'node:child_process'
 import { existsSync, readFileSync, readlinkSync } from 'node:fs'
 import { chmod, writeFile } from 'node:fs/promises'

@@ -68,46 +68,45 @@ function grafanaQueries(): string[] {
     .map(({ expr }) => expr.replaceAll('$balancer', 'lb-1').replaceAll('$__rate_interval', '1m'))
 }
 
-test.runIf(process.env['PAGE'])(
-  'Prometheus has data for each panel, and each alert follows its trouble',
-  async () => {
-    await using tier = await Tier.open()
-    const lb = balancerOf(tier)
-    const web = tier.backend('web-2', 2)
-    await untilReady(lb, ['web-2'])
-    await using _load = loadOn(tier)
-    const { secret } = JSON.parse(await tier.ask(lb, 'dashboard', '--metrics', '-o', 'json')) as {
-      secret: string
-    }
-    const { query, untilData } = await startPrometheus(tier, secret)
-    const alerts = new Set<string>()
-    const untilAlert = (name: string, state = 'pending|firing') => {
-      alerts.add(name)
-      return untilData(`ALERTS{alertname="${name}", alertstate=~"${state}"}`)
-    }
+test('Prometheus has data for each panel, and each alert follows its trouble', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const lb = balancerOf(tier)
+  const web = tier.backend('web-2', 2)
+  await untilReady(lb, ['web-2'])
+  await using _load = loadOn(tier)
+  const { secret } = JSON.parse(await tier.ask(lb, 'dashboard', '--metrics', '-o', 'json')) as {
+    secret: string
+  }
+  const { query, untilData } = await startPrometheus(tier, secret)
+  const alerts = new Set<string>()
+  const untilAlert = (name: string, state = 'pending|firing') => {
+    alerts.add(name)
+    return untilData(`ALERTS{alertname="${name}", alertstate=~"${state}"}`)
+  }
 
-    await untilData('muster_requests_total{pool="web"} > 100')
-    for (const expression of grafanaQueries()) await untilData(expression)
-    const url = `http://${tier.ip(1)}:7374/metrics`
-    expect((await get(url)).status).toBe(401)
-    const input = await (await fetch(url, { headers: { authorization: `Bearer ${secret}` } })).text()
-    execFileSync(programPath('promtool'), ['check', 'metrics'], { input })
-    await untilAlert('MusterCertificateEnds')
-    expect(await query('ALERTS{alertname="MusterUsersAffected"}')).toEqual([])
+  await untilData('muster_requests_total{pool="web"} > 100')
+  for (const expression of grafanaQueries()) await untilData(expression)
+  const url = `http://${tier.ip(1)}:7374/metrics`
+  expect((await get(url)).status).toBe(401)
+  const input = await (await fetch(url, { headers: { authorization: `Bearer ${secret}` } })).text()
+  execFileSync(programPath('promtool'), ['check', 'metrics'], { input })
+  await untilAlert('MusterCertificateEnds')
+  expect(await query('ALERTS{alertname="MusterUsersAffected"}')).toEqual([])
 
-    const pid = (await web.status()).services[0]?.pid as number
-    await tier.signal('web-2', 'KILL') // so that nothing starts the service again
-    await tier.signal(pid, 'KILL')
-    await untilAlert('MusterUsersAffected', 'firing')
-    expect(await query('muster_pool_servers{state="ready"}')).toEqual([0])
-    await untilData('muster_requests_failed_total > 0')
-    await untilAlert('MusterNeedsLook')
+  const pid = (await web.status()).services[0]?.pid as number
+  await tier.signal('web-2', 'KILL') // so that nothing starts the service again
+  await tier.signal(pid, 'KILL')
+  await untilAlert('MusterUsersAffected', 'firing')
+  expect(await query('muster_pool_servers{state="ready"}')).toEqual([0])
+  await untilData('muster_requests_failed_total > 0')
+  await untilAlert('MusterNeedsLook')
 
-    await tier.signal('lb', 'KILL')
-    await untilAlert('MusterBalancerSilent')
-    const { groups } = parse(example('muster-alerts.yml')) as {
-      groups: { rules: { alert: string }[] }[]
-    }
-    expect(alerts).toEqual(new Set(groups.flatMap(({ rules }) => rules.map(({ alert }) => alert))))
-  },
-)
+  await tier.signal('lb', 'KILL')
+  await untilAlert('MusterBalancerSilent')
+  const { groups } = parse(example('muster-alerts.yml')) as {
+    groups: { rules: { alert: string }[] }[]
+  }
+  expect(alerts).toEqual(new Set(groups.flatMap(({ rules }) => rules.map(({ alert }) => alert))))
+})

@@ -1,4 +1,5 @@
 /** `muster top` in a real terminal, which the program `script` provides. */
+// @module-tag long
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -9,7 +10,6 @@ import { programPath } from '../../lab/harness/programs.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
-const pageTest = test.runIf(process.env['PAGE'])
 const ESC = '\u001b'
 
 function openTop(tier: Tier, agent: TierAgent, env: object = {}) {
@@ -36,31 +36,28 @@ function openTop(tier: Tier, agent: TierAgent, env: object = {}) {
   }
 }
 
-pageTest(
-  'muster top follows the size of the terminal, outlives the agent, and q restores the terminal',
-  async () => {
-    await using tier = await Tier.open()
-    const lb = tier.balancer({}, {}, PATIENT_CHECK)
-    const web = tier.backend('web-2', 2)
-    await untilReady(lb, ['web-2'])
-    expect(await tier.ask(lb, 'top')).toMatch(/^[^\p{C}]+\n.*1 of 1 server in traffic\n +● web-2/su)
-    await expect(tier.ask(web, 'top')).rejects.toThrow(/ring key.*Run muster top on lb/)
+test('muster top follows the size of the terminal, outlives the agent, and q restores the terminal', async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const web = tier.backend('web-2', 2)
+  await untilReady(lb, ['web-2'])
+  expect(await tier.ask(lb, 'top')).toMatch(/^[^\p{C}]+\n.*1 of 1 server in traffic\n +● web-2/su)
+  await expect(tier.ask(web, 'top')).rejects.toThrow(/ring key.*Run muster top on lb/)
 
-    const top = openTop(tier, lb)
-    await top.until(screen => screen.includes('● web-2') && screen.includes(`${ESC}[30H`))
-    await top.resize(12)
-    await top.until(screen => screen.includes('q ends') && !screen.includes(`${ESC}[13H`))
-    await tier.signal('lb', 'STOP')
-    await top.until(screen => screen.includes('gives no answer') && !screen.includes('● web-2'))
-    await tier.signal('lb', 'KILL')
-    await top.until(screen => screen.includes('no agent answers'))
-    tier.startAgain('lb', 1)
-    await top.until(screen => screen.includes('● web-2'))
-    expect(await top.endWith('q')).toMatch(/^status 0.* icanon .* echo /s)
-  },
-)
+  const top = openTop(tier, lb)
+  await top.until(screen => screen.includes('● web-2') && screen.includes(`${ESC}[30H`))
+  await top.resize(12)
+  await top.until(screen => screen.includes('q ends') && !screen.includes(`${ESC}[13H`))
+  await tier.signal('lb', 'STOP')
+  await top.until(screen => screen.includes('gives no answer') && !screen.includes('● web-2'))
+  await tier.signal('lb', 'KILL')
+  await top.until(screen => screen.includes('no agent answers'))
+  tier.startAgain('lb', 1)
+  await top.until(screen => screen.includes('● web-2'))
+  expect(await top.endWith('q')).toMatch(/^status 0.* icanon .* echo /s)
+})
 
-pageTest('muster top on another host shows a deploy, until its command is killed', async () => {
+test('muster top on another host shows a deploy, until its command is killed', async () => {
   await using tier = await Tier.open()
   const cluster = { encrypt: randomBytes(32).toString('base64') }
   const lb = tier.balancer(cluster, {}, PATIENT_CHECK)

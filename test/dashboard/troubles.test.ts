@@ -1,6 +1,6 @@
 /**
  * The dashboard in Chromium, beside a real ring under load. `npm test` runs one trouble;
- * `npm run test:page` runs all. With `PICTURES=DIR`, it saves a picture of each state.
+ * `npm run test:slow` runs all. With `PICTURES=DIR`, it saves a picture of each state.
  */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -16,13 +16,11 @@ import {
 import { eventually } from '../../lab/harness/wait.ts'
 import { sleep, systemClock } from '../../src/base/index.ts'
 import { Shop } from './support/shop.ts'
-import { TROUBLES } from './support/troubles.ts'
+import { type Trouble, TROUBLES } from './support/troubles.ts'
 
-const IS_FULL = process.env['PAGE'] !== undefined
 const PICTURES = process.env['PICTURES']
 /** After this time, the figures are those of the trouble. */
 const SETTLE_MS = 2_500
-const full = test.runIf(IS_FULL)
 
 let browser: Browser
 beforeAll(async () => {
@@ -72,9 +70,18 @@ async function checkViews(page: Page, name: string): Promise<void> {
   await page.setViewportSize(WIDE.viewport)
 }
 
-const troubles = Object.entries(TROUBLES).filter(([name]) => IS_FULL || name === 'crash loop')
+test('the headline names a server that keeps crashing, and agrees with the load', () =>
+  checkTrouble('crash loop', false))
 
-test.each(troubles)('the headline is true, and agrees with the load: %s', async (name, trouble) => {
+test.each(Object.keys(TROUBLES))(
+  'the headline is true, and agrees with the load: %s',
+  { tags: ['long', 'endurance'] },
+  name => checkTrouble(name, true),
+)
+
+/** @param isThorough also checks each view, and how soon the page names the trouble. That needs a quiet machine */
+async function checkTrouble(name: string, isThorough: boolean): Promise<void> {
+  const trouble = TROUBLES[name] as Trouble
   await using shop = await Shop.open(trouble)
   await using page = await shop.openPage(browser)
   const allShown = await follow(page)
@@ -94,7 +101,7 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
   const { next } = trouble
   if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
   if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
-  if (IS_FULL) await checkViews(page, name)
+  if (isThorough) await checkViews(page, name)
 
   const confirmed = (await trouble.confirm?.(shop)) ?? ''
   await shop.load.stop()
@@ -109,14 +116,14 @@ test.each(troubles)('the headline is true, and agrees with the load: %s', async 
     10_000,
   )
   if (failed > 0) expect(last).not.toMatch(/not affected|All is well/)
-  if (!IS_FULL) return
+  if (!isThorough) return
   if (trouble.withinMs !== undefined) expect(namedMs).toBeLessThan(trouble.withinMs)
   console.log(
     `${name}${trouble.withinMs ? ` (${namedMs} ms)` : ''}: "${headline}" At the end, with ${failed} failed: "${last}" ${confirmed}`,
   )
-})
+}
 
-full('the slider and muster history --at say what the page showed live', async () => {
+test('the slider and muster history --at say what the page showed live', { tags: 'long' }, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
   const allShown = await follow(page)
@@ -163,7 +170,7 @@ full('the slider and muster history --at say what the page showed live', async (
   }
 })
 
-full('a wanted drain does not hide a trouble, and is not part of it', async () => {
+test('a wanted drain does not hide a trouble, and is not part of it', { tags: 'long' }, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
   await shop.tier.ask(shop.lb, 'drain', 'web-1', '--reason', 'new kernel')
@@ -178,38 +185,39 @@ full('a wanted drain does not hide a trouble, and is not part of it', async () =
   expect(shop.failedCount()).toBe(0)
 })
 
-full(
-  'an open page says that its agent is gone, and is right again soon after the next one is up',
-  async () => {
-    await using shop = await Shop.open()
-    await using page = await shop.openPage(browser)
-    const ends = {
-      killed: [() => shop.tier.signal('lb', 'KILL'), /no contact|not answer/i],
-      'handed over': [() => shop.tier.ask(shop.lb, 'handover'), /restarts/],
-    } as const
-    for (const [how, [end, words]] of Object.entries(ends)) {
-      await end()
-      const said = await untilHeadline(page, words)
-      await checkViews(page, `agent ${how} here`)
-      shop.lb = shop.tier.startAgain('lb', 1)
-      await eventually(
-        () => shop.verdict().catch(() => undefined),
-        verdict => verdict !== undefined,
-      )
-      const upMs = Date.now()
-      await untilHeadline(page, /^All is well/)
-      console.log(`${how}: "${said}" Right again after ${Date.now() - upMs} ms`)
-      expect(Date.now() - upMs).toBeLessThan(2_000)
-    }
-    await shop.tier.signal('lb', 'STOP')
-    await untilHeadline(page, ends.killed[1])
-    await shop.tier.signal('lb', 'CONT')
+test('an open page says that its agent is gone, and is right again soon after the next one is up', {
+  tags: 'long',
+}, async () => {
+  await using shop = await Shop.open()
+  await using page = await shop.openPage(browser)
+  const ends = {
+    killed: [() => shop.tier.signal('lb', 'KILL'), /no contact|not answer/i],
+    'handed over': [() => shop.tier.ask(shop.lb, 'handover'), /restarts/],
+  } as const
+  for (const [how, [end, words]] of Object.entries(ends)) {
+    await end()
+    const said = await untilHeadline(page, words)
+    await checkViews(page, `agent ${how} here`)
+    shop.lb = shop.tier.startAgain('lb', 1)
+    await eventually(
+      () => shop.verdict().catch(() => undefined),
+      verdict => verdict !== undefined,
+    )
+    const upMs = Date.now()
     await untilHeadline(page, /^All is well/)
-    expect(shop.failedCount()).toBe(0)
-  },
-)
+    console.log(`${how}: "${said}" Right again after ${Date.now() - upMs} ms`)
+    expect(Date.now() - upMs).toBeLessThan(2_000)
+  }
+  await shop.tier.signal('lb', 'STOP')
+  await untilHeadline(page, ends.killed[1])
+  await shop.tier.signal('lb', 'CONT')
+  await untilHeadline(page, /^All is well/)
+  expect(shop.failedCount()).toBe(0)
+})
 
-full('the buttons drain, take back and restart, and muster history names the person', async () => {
+test('the buttons drain, take back and restart, and muster history names the person', {
+  tags: 'long',
+}, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
   const hosts = new Set<string>()

@@ -1,4 +1,4 @@
-/** The built page in Chromium, with hand-written reports. `PAGE=1` checks each state in each view. */
+/** The built page in Chromium, with hand-written reports. `npm run test:slow` checks each state in each view. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import {
   axeFindings,
@@ -21,7 +21,6 @@ const VIEWS = {
   phone: PHONE,
   'small dark phone': { viewport: { width: 320, height: 600 }, colorScheme: 'dark' },
 } as const
-const IS_FULL = process.env['PAGE'] === '1'
 const CRASHING = 'web-2 keeps crashing. Users are not affected.'
 
 let browser: Browser
@@ -50,21 +49,20 @@ async function flawsOf(page: Page): Promise<string[]> {
 
 for (const [state, report] of Object.entries(REPORTS))
   for (const [view, options] of Object.entries(VIEWS))
-    test.runIf(IS_FULL || `${state} ${view}` === 'troubles light')(
-      `everybody can read the state "${state}" in the view "${view}"`,
-      async () => {
-        await using agent = await ScriptedAgent.start(report)
-        await using page = await openPage(browser, agent.link(), options)
-        expect(await flawsOf(page)).toEqual([])
-        if (!IS_FULL || state === 'first') return
-        await page.locator('.server').first().click()
-        await page.getByText('Processor').waitFor()
-        expect(await flawsOf(page)).toEqual([])
-        await page.evaluate(`location.hash = 'at=${NOW_MS - 10_000}'`)
-        await page.getByText('this page said').waitFor()
-        expect(await flawsOf(page)).toEqual([])
-      },
-    )
+    test(`everybody can read the state "${state}" in the view "${view}"`, {
+      tags: `${state} ${view}` === 'troubles light' ? [] : ['long'],
+    }, async () => {
+      await using agent = await ScriptedAgent.start(report)
+      await using page = await openPage(browser, agent.link(), options)
+      expect(await flawsOf(page)).toEqual([])
+      if (state === 'first') return
+      await page.locator('.server').first().click()
+      await page.getByText('Processor').waitFor()
+      expect(await flawsOf(page)).toEqual([])
+      await page.evaluate(`location.hash = 'at=${NOW_MS - 10_000}'`)
+      await page.getByText('this page said').waitFor()
+      expect(await flawsOf(page)).toEqual([])
+    })
 
 test('the page shows a second trouble, foreign texts as short plain text, and 200 servers as dots', async () => {
   await using agent = await ScriptedAgent.start(REPORTS.troubles)
@@ -92,45 +90,44 @@ test('the page shows a second trouble, foreign texts as short plain text, and 20
   expect(await page.locator('.dots button').count()).toBe(198)
 })
 
-test.runIf(IS_FULL)(
-  'an operator finds a server, and drains it against a guard, with the keyboard alone',
-  async () => {
-    await using agent = await ScriptedAgent.start(REPORTS.well)
-    await using page = await openPage(browser, agent.link())
-    await page.keyboard.type('/b-3\n')
-    await button(page, 'Restart').waitFor()
-    expect(await focusOn(page)).toBe('Server web-3')
-    await page.locator('.lines', { hasText: /5432\s+started again at/ }).waitFor()
-    while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
-    for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
-    await page
-      .getByText('The restart is ordered. The last server of a pool may wait for another one.')
-      .waitFor()
-    await page.keyboard.press('Enter')
-    await page.getByText('pool web would have too few servers.').waitFor()
-    expect(await flawsOf(page)).toEqual([])
-    await page.keyboard.type('\na/b\n') // the first Enter has no reason
-    await eventually(
-      () => focusOn(page),
-      name => name === 'Drain',
-      20,
-    )
-    expect(agent.actions).toEqual([
-      'POST /v1/restart?service=app&node=web-3',
-      'POST /v1/drain?server=web-3&pool=web',
-      'POST /v1/drain?server=web-3&pool=web&force=1&reason=a%2Fb',
-    ])
+test('an operator finds a server, and drains it against a guard, with the keyboard alone', {
+  tags: 'long',
+}, async () => {
+  await using agent = await ScriptedAgent.start(REPORTS.well)
+  await using page = await openPage(browser, agent.link())
+  await page.keyboard.type('/b-3\n')
+  await button(page, 'Restart').waitFor()
+  expect(await focusOn(page)).toBe('Server web-3')
+  await page.locator('.lines', { hasText: /5432\s+started again at/ }).waitFor()
+  while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
+  for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
+  await page
+    .getByText('The restart is ordered. The last server of a pool may wait for another one.')
+    .waitFor()
+  await page.keyboard.press('Enter')
+  await page.getByText('pool web would have too few servers.').waitFor()
+  expect(await flawsOf(page)).toEqual([])
+  await page.keyboard.type('\na/b\n') // the first Enter has no reason
+  await eventually(
+    () => focusOn(page),
+    name => name === 'Drain',
+    20,
+  )
+  expect(agent.actions).toEqual([
+    'POST /v1/restart?service=app&node=web-3',
+    'POST /v1/drain?server=web-3&pool=web',
+    'POST /v1/drain?server=web-3&pool=web&force=1&reason=a%2Fb',
+  ])
 
-    await page.keyboard.press('Escape')
-    expect(await focusOn(page)).toMatch(/^Find a server/)
-    await page.keyboard.press('Escape')
-    await page.locator('[data-id="api/api-1:3000"]').press('Enter')
-    await page.getByRole('region', { name: 'Server api-1' }).press('Escape')
-    expect(await focusOn(page)).toMatch(/^api-1/)
-  },
-)
+  await page.keyboard.press('Escape')
+  expect(await focusOn(page)).toMatch(/^Find a server/)
+  await page.keyboard.press('Escape')
+  await page.locator('[data-id="api/api-1:3000"]').press('Enter')
+  await page.getByRole('region', { name: 'Server api-1' }).press('Escape')
+  expect(await focusOn(page)).toMatch(/^api-1/)
+})
 
-test.runIf(IS_FULL)('the past is a quote without buttons, and a link can name it', async () => {
+test('the past is a quote without buttons, and a link can name it', { tags: 'long' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, `${agent.link()}&at=${NOW_MS - 100_000}`, {
     timezoneId: 'UTC',
@@ -151,7 +148,7 @@ test.runIf(IS_FULL)('the past is a quote without buttons, and a link can name it
   expect(page.url()).toMatch(/\/$/)
 })
 
-test.runIf(IS_FULL)('no calm headline stays while the agent is frozen or restarts', async () => {
+test('no calm headline stays while the agent is frozen or restarts', { tags: 'long' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.well)
   await using page = await openPage(browser, agent.link())
   const iconOf = () => page.locator('link').getAttribute('href')
@@ -177,43 +174,42 @@ test.runIf(IS_FULL)('no calm headline stays while the agent is frozen or restart
   await untilHeadline(page, 'Users are waiting. web has no server left.')
 })
 
-test.runIf(IS_FULL)(
-  'a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing',
-  async () => {
-    await using agent = await ScriptedAgent.start(REPORTS.crashing)
-    await using page = await openPage(browser, agent.link('used'))
-    expect(await page.locator('main').innerText()).toMatch(/works only once.*muster dashboard/s)
-    expect(await flawsOf(page)).toEqual([])
+test('a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing', {
+  tags: 'long',
+}, async () => {
+  await using agent = await ScriptedAgent.start(REPORTS.crashing)
+  await using page = await openPage(browser, agent.link('used'))
+  expect(await page.locator('main').innerText()).toMatch(/works only once.*muster dashboard/s)
+  expect(await flawsOf(page)).toEqual([])
 
-    await page.goto(agent.link('viewer'))
-    await page.getByText('muster restart app --on web-2').waitFor()
-    expect(await page.locator('.action button').count()).toBe(0)
-    expect(await page.evaluate('[location.hash, sessionStorage.length, localStorage.length]')).toEqual([
-      '',
-      0,
-      1,
-    ])
+  await page.goto(agent.link('viewer'))
+  await page.getByText('muster restart app --on web-2').waitFor()
+  expect(await page.locator('.action button').count()).toBe(0)
+  expect(await page.evaluate('[location.hash, sessionStorage.length, localStorage.length]')).toEqual([
+    '',
+    0,
+    1,
+  ])
 
-    const setHidden = (value: boolean) =>
-      page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true })
+  const setHidden = (value: boolean) =>
+    page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true })
       document.dispatchEvent(new Event('visibilitychange'))`)
-    agent.isFrozen = true
-    agent.show(REPORTS.hurt)
-    await setHidden(true)
-    await eventually(
-      () => agent.streams.size,
-      size => size === 0,
-      20,
-    )
-    await eventually(
-      () => page.title(),
-      title => title.startsWith('Users are waiting.'),
-      20,
-    )
+  agent.isFrozen = true
+  agent.show(REPORTS.hurt)
+  await setHidden(true)
+  await eventually(
+    () => agent.streams.size,
+    size => size === 0,
+    20,
+  )
+  await eventually(
+    () => page.title(),
+    title => title.startsWith('Users are waiting.'),
+    20,
+  )
 
-    agent.keys.clear()
-    await setHidden(false)
-    await untilHeadline(page, 'This page needs a key.')
-    expect(await page.locator('body').innerText()).not.toContain('web')
-  },
-)
+  agent.keys.clear()
+  await setHidden(false)
+  await untilHeadline(page, 'This page needs a key.')
+  expect(await page.locator('body').innerText()).not.toContain('web')
+})

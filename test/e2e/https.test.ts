@@ -1,4 +1,4 @@
-/** Certificates by ACME, with real agents, HAProxy and pebble. `npm run test:https` runs the long form. */
+/** Certificates by ACME, with real agents, HAProxy and pebble. */
 import { KeyObject } from 'node:crypto'
 import { once } from 'node:events'
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
@@ -21,9 +21,6 @@ import {
 import { eventually } from '../../lab/harness/wait.ts'
 import { askPeer } from '../../src/api/server.ts'
 
-const IS_LONG = process.env['HTTPS'] !== undefined
-/** Tests that wait for time limits run only in `npm run test:https`. */
-const long = test.runIf(IS_LONG)
 const NAME = 'shop.example.test'
 const KEY = Buffer.alloc(32, 7).toString('base64')
 const BALANCER_KEY = Buffer.alloc(32, 9).toString('base64')
@@ -169,7 +166,9 @@ async function startSite(
   return balancer
 }
 
-long('muster apply replaces a certificate if acme.directory has changed', async () => {
+test('muster apply replaces a certificate if acme.directory has changed', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   const balancer = await startSite(tier, authority)
@@ -242,12 +241,19 @@ test('only an agent with the balancer key gets a private key, and the history na
   expect(balancer.process.output).not.toContain('PRIVATE KEY')
 })
 
-test('each certificate is renewed in time, without a reload and without a failed handshake', {
-  timeout: 900_000,
-}, async () => {
-  const runMs = IS_LONG ? 600_000 : 0 // at least one renewal
+test('each certificate is renewed in time, without a reload and without a failed handshake', () =>
+  checkRenewals(false))
+
+test(
+  'for ten minutes under load, each certificate is renewed in time, with one order each',
+  { tags: ['long', 'endurance'] },
+  () => checkRenewals(true),
+)
+
+async function checkRenewals(isLong: boolean): Promise<void> {
+  const runMs = isLong ? 600_000 : 0 // at least one renewal
   await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier, { lifetimeS: IS_LONG ? 60 : 30 })
+  await using authority = await TestAuthority.start(tier, { lifetimeS: isLong ? 60 : 30 })
   await authority.point(NAME, [1, 2])
   const root = await authority.root()
   const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
@@ -257,7 +263,7 @@ test('each certificate is renewed in time, without a reload and without a failed
   await using load = loadOn(tier, {
     url: `https://${tier.ip(1)}/`,
     insecure: true,
-    ratePerSecond: IS_LONG ? 50 : 10,
+    ratePerSecond: isLong ? 50 : 10,
   })
   const serials = [new Set<string>(), new Set<string>()]
   const failures: string[] = []
@@ -270,7 +276,7 @@ test('each certificate is renewed in time, without a reload and without a failed
           serial => seen.add(serial),
           // On a busy machine, a few seconds are not enough for an order. So only the long form has a time limit.
           ({ message }: Error) =>
-            (IS_LONG || message !== 'certificate has expired') && failures.push(message),
+            (isLong || message !== 'certificate has expired') && failures.push(message),
         )
       }),
     )
@@ -278,7 +284,7 @@ test('each certificate is renewed in time, without a reload and without a failed
   const isOver = () =>
     performance.now() > untilMs &&
     serials.every(seen => seen.size > 1 && seen.size === serials[0]?.size)
-  const pauseMs = IS_LONG ? 50 : 500
+  const pauseMs = isLong ? 50 : 500
   await eventually(shakeHands, () => failures.length > 0 || isOver(), pauseMs, runMs + 120_000)
   const { orders } = authority
   const { lost, sent } = await verdictOn(tier, load)
@@ -287,10 +293,10 @@ test('each certificate is renewed in time, without a reload and without a failed
     lost: 0,
     reloads: [0, 0],
   })
-  if (!IS_LONG) return
+  if (!isLong) return
   expect(orders).toBeLessThanOrEqual((serials[0]?.size ?? 0) + 1) // the next one may have begun
   console.log({ certificates: serials[0]?.size, orders, handshakes, sent, lost })
-})
+}
 
 test('a certificate comes into force although the disk is full, and another file of HAProxy is broken', async () => {
   await using tier = await Tier.open()
@@ -327,7 +333,7 @@ const STEPS = [
   '/certZ',
 ]
 
-describe.runIf(IS_LONG)('if the ordering balancer is killed', () => {
+describe('if the ordering balancer is killed', { tags: 'long' }, () => {
   test.for(STEPS)('after %s, another one gets the certificate', async step => {
     await using tier = await Tier.open()
     await using authority = await TestAuthority.start(tier)
@@ -396,39 +402,40 @@ test('a name that points elsewhere is explained and not ordered at once, and the
   await served(tier.ip(1), await authority.root())
 })
 
-long(
-  "the authority's limit is respected by the other balancer, by muster apply, and after a crash",
-  async () => {
-    await using tier = await Tier.open()
-    await using authority = await TestAuthority.start(tier)
-    await authority.point(NAME, [1])
-    let refusals = 0
-    authority.answer = ({ url }, response) => {
-      if (url !== '/order-plz') return false
-      refusals++
-      response
-        .writeHead(429, { 'retry-after': '7200' })
-        .end(JSON.stringify({ detail: 'too many certificates' }))
-      return true
-    }
-    const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
-    for (const balancer of balancers) await untilProblem(balancer, 'acme-refused')
-    await eventually(
-      () => readdirSync(join(tier.directory, 'lb-2/s/certificates')),
-      names => names.includes(`${NAME}.order.json`),
-    )
-    for (const { name } of balancers) await tier.signal(name, 'KILL')
-    await Promise.all(balancers.map(agent => agent.process.exited))
-    const again = tier.startAgain('lb-2', 2)
-    await untilProblem(again, 'acme-refused')
-    expect(await tier.ask(again, 'apply')).toContain(
-      'has refused the order: too many certificates. The next order is in 1 h',
-    )
-    expect(refusals).toBe(1)
-  },
-)
+test("the authority's limit is respected by the other balancer, by muster apply, and after a crash", {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  await using authority = await TestAuthority.start(tier)
+  await authority.point(NAME, [1])
+  let refusals = 0
+  authority.answer = ({ url }, response) => {
+    if (url !== '/order-plz') return false
+    refusals++
+    response
+      .writeHead(429, { 'retry-after': '7200' })
+      .end(JSON.stringify({ detail: 'too many certificates' }))
+    return true
+  }
+  const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
+  for (const balancer of balancers) await untilProblem(balancer, 'acme-refused')
+  await eventually(
+    () => readdirSync(join(tier.directory, 'lb-2/s/certificates')),
+    names => names.includes(`${NAME}.order.json`),
+  )
+  for (const { name } of balancers) await tier.signal(name, 'KILL')
+  await Promise.all(balancers.map(agent => agent.process.exited))
+  const again = tier.startAgain('lb-2', 2)
+  await untilProblem(again, 'acme-refused')
+  expect(await tier.ask(again, 'apply')).toContain(
+    'has refused the order: too many certificates. The next order is in 1 h',
+  )
+  expect(refusals).toBe(1)
+})
 
-long('a wildcard is checked in DNS by a hook, and works with a template of the user', async () => {
+test('a wildcard is checked in DNS by a hook, and works with a template of the user', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   const [hook, template] = [join(tier.directory, 'hook'), join(tier.directory, 'own.hbs')]
@@ -470,7 +477,9 @@ test('without a balancer key, a balancer gets its own certificate, and says why 
   expect((await untilProblem(second, 'acme-wrong-answer')).until).toBeUndefined()
 })
 
-long('a balancer that cannot ask another one says so, and gets its own certificate', async () => {
+test('a balancer that cannot ask another one says so, and gets its own certificate', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])

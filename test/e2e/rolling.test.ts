@@ -1,6 +1,6 @@
 /**
  * Rolling replacement of applications that die at once on SIGTERM, in the middle of whatever they are doing, behind three balancers
- * with sticky users. One round replaces each server once; `npm run test:rolling` has 20.
+ * with sticky users. One round replaces each server once.
  */
 import { writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
@@ -10,7 +10,6 @@ import { expect, test } from 'vitest'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
-const ROUNDS = Number(process.env['ROLLING_ROUNDS'] ?? 1)
 const BALANCERS = [1, 2, 3]
 const BACKENDS = [11, 12, 13]
 /** Sticky users of each balancer, and as many without a cookie. */
@@ -136,28 +135,31 @@ async function standUp(tier: Tier, cluster: object, stop: object) {
   return { balancers, backends }
 }
 
-test(
-  `rolling replacements of applications that die at once lose nothing, sticky users included (rounds: ${ROUNDS})`,
-  async () => {
-    await using tier = await Tier.open()
-    const [cluster, stop] = [{ profile: 'local' }, { drain: '700ms' }]
-    const { balancers, backends } = await standUp(tier, cluster, stop)
-    const load = startUsers(BALANCERS.map(host => tier.ip(host)))
-    for (let round = 0; round < ROUNDS; round++) {
-      for (const host of BACKENDS) {
-        await tier.signal(`web-${host}`, 'TERM')
-        await backends.get(host)?.process.exited
-        backends.set(host, backendOn(tier, host, cluster, stop))
-        for (const one of balancers) await untilReady(one, NAMES)
-      }
-    }
-    await load.end()
-    expect(load.failed).toEqual([])
-    expect(tier.executed().sort()).toEqual([...load.posted].sort())
-    expect(load.sent()).toBeGreaterThan(ROUNDS * 100)
-  },
-  120_000 + ROUNDS * 60_000,
+test('rolling replacements of applications that die at once lose nothing, sticky users included', () =>
+  replaceAll(1))
+
+test('20 rounds of rolling replacements lose nothing', { tags: ['long', 'endurance'] }, () =>
+  replaceAll(20),
 )
+
+async function replaceAll(rounds: number): Promise<void> {
+  await using tier = await Tier.open()
+  const [cluster, stop] = [{ profile: 'local' }, { drain: '700ms' }]
+  const { balancers, backends } = await standUp(tier, cluster, stop)
+  const load = startUsers(BALANCERS.map(host => tier.ip(host)))
+  for (let round = 0; round < rounds; round++) {
+    for (const host of BACKENDS) {
+      await tier.signal(`web-${host}`, 'TERM')
+      await backends.get(host)?.process.exited
+      backends.set(host, backendOn(tier, host, cluster, stop))
+      for (const one of balancers) await untilReady(one, NAMES)
+    }
+  }
+  await load.end()
+  expect(load.failed).toEqual([])
+  expect(tier.executed().sort()).toEqual([...load.posted].sort())
+  expect(load.sent()).toBeGreaterThan(rounds * 100)
+}
 
 test('a server that stops names a frozen balancer and waits for it until the deadline, and the other balancers lose nothing', {
   tags: 'long',

@@ -1,12 +1,12 @@
 #!/bin/sh
-# sh test/package/applications.sh [express django rack php grpc intruder]        (npm run test:applications)
+# sh test/package/applications.sh [express django rack php grpc intruder]        (npm run test:package -- applications)
 #
 # Sets up each program of test/package/applications on bare Debian 12 machines, by `muster init` alone, and deploys a new version
 # under load. Fails if a request was lost, or ran twice. Then the application's user tries to get more rights. Needs to be root.
 set -eu
 cd "$(dirname "$0")/../.."
 
-script=test:applications downloads='nodejs gunicorn python3-django puma ruby-rack nginx php-fpm python3-grpcio curl iproute2'
+script=test:package downloads='nodejs gunicorn python3-django puma ruby-rack nginx php-fpm python3-grpcio curl iproute2'
 . test/package/machines.sh
 
 fail() {

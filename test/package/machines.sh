@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # Bare Debian 12 machines with systemd, for the scripts that set up a site as a person does. The package is /mnt/muster.deb
 # there. To be sourced, after setting
-#   script      test:site     how a person starts the sourcing script
+#   script      test:package  how a person starts the sourcing script
 #   downloads   nodejs        the other packages that the machines will install
 # It starts the sourcing script again, in namespaces of its own. Needs to be root.
 

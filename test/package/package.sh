@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/package.sh [SUITE…]        (npm run test:package)
+# sh test/package/package.sh [SUITE…]        (npm run test:package -- package)
 #
 # Makes the Debian package, and runs packaging/test.sh in bare systems: Debian 12 and 13 (bookworm, trixie). They are kept in
 # node_modules/.cache/systemd-sysv. Needs to be root.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/site.sh        (npm run test:site)
+# sh test/package/site.sh        (npm run test:package -- site)
 #
 # Sets up a site on two bare Debian 12 machines, by the commands of README.md, and prints what a person would see. Then it
 # adds a second server, and a balancer that had a HAProxy before. It restarts all of them under load, and fails if a request
@@ -7,7 +7,7 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
-script=test:site downloads=nodejs
+script=test:package downloads=nodejs
 . test/package/machines.sh
 
 say 'booting four machines'

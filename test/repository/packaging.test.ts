@@ -20,7 +20,7 @@ test("a shell can read the package's scripts", () => {
   for (const name of scripts) execFileSync('sh', ['-n', resolve(PACKAGING, name)])
 })
 
-test('the unit restricts its processes, and takes no message of a service', () => {
+test('the unit restricts its processes, and takes no message of a service', { tags: 'system' }, () => {
   const unit = resolve(PACKAGING, '../examples/service-managers/muster.service')
   // The threshold is ten times the exposure. A unit without restrictions has 9.8.
   execFileSync(programPath('systemd-analyze'), ['security', '--offline=true', '--threshold=70', unit])

@@ -1,6 +1,6 @@
 /**
- * Deploys as people try them, under 100 POSTs a second: no request is lost, and none runs twice. `npm run test:deploys` runs this
- * file, because most applications here need 14 s to start.
+ * Deploys as people try them, under 100 POSTs a second: no request is lost, and none runs twice. They are slow,
+ * because most applications here need 14 s to start.
  */
 import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'

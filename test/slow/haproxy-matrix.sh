@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/slow/haproxy-matrix.sh [--template slots|named] [suite…]        (npm run test:haproxy -- …)
+# sh test/slow/haproxy-matrix.sh [--template slots|named] [suite…]        (npm run test:slow -- haproxy-matrix)
 #
 # The balancer's tests and the demo's act table on the HAProxy of other Debian releases: 3.0 of Debian 13 (trixie) and 3.2
 # of unstable (sid) unless suites are named; `host` is the one installed here. Each comes in a root of its own, made by
@@ -26,7 +26,7 @@ if [ "${MUSTER_MATRIX_INSIDE:-}" = '' ]; then
   say 'no namespaces here; if this is killed, processes of it may stay'
 fi
 
-package=haproxy program=usr/sbin/haproxy script=test:haproxy inside_id=$MUSTER_MATRIX_INSIDE
+package=haproxy program=usr/sbin/haproxy script='test:slow -- haproxy-matrix' inside_id=$MUSTER_MATRIX_INSIDE
 . scripts/debian-root.sh
 template=slots
 exec 3>&1 # where output goes that is also looked at
@@ -52,7 +52,7 @@ examine() {
   version=$(haproxy -v | sed -n 's/^HA-*Proxy version \([^ ]*\).*/\1/p')
   haproxy -v | head -n 1
   tests=passed
-  sh scripts/alone.sh node_modules/.bin/vitest run src/haproxy || tests=FAILED
+  sh scripts/alone.sh node_modules/.bin/vitest run src/haproxy --tagsFilter '!endurance' || tests=FAILED
   output=$(sh scripts/alone.sh node bin/muster demo --check --template "$template" 2>&1 | copy_to_3)
   counts=$(say_total "$output")
   acts=FAILED

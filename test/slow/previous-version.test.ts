@@ -1,4 +1,4 @@
-/** An agent of an earlier version is replaced by one of this version under load, and back. `npm run test:upgrade` builds the earlier one. */
+/** An agent of an earlier version is replaced by one of this version under load, and back. `upgrade.sh` builds the earlier one. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -8,7 +8,7 @@ import { loadOn, Tier, type TierAgent, untilReady, verdictOn } from '../../lab/h
 import { eventually } from '../../lab/harness/wait.ts'
 
 const NEW = MUSTER
-const OLD = process.env['OLD_AGENT'] ?? ''
+const OLD = join(import.meta.dirname, '../../previous-version.tmp/bin/muster')
 const CLUSTER = { profile: 'local' }
 const RATES = { close: 15, 'keep-alive': 15, post: 30, websocket: 10 }
 const NAMES = ['web-2', 'web-3']

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/slow/serf-matrix.sh [suite… [-- test…]]        (npm run test:serf -- …)
+# sh test/slow/serf-matrix.sh [suite… [-- test…]]        (npm run test:slow -- serf-matrix)
 #
 # The mixed rings, and everything else that runs beside a real Serf agent, with the `serf` of other Debian releases: 0.10.1
 # of Debian 13 (trixie) unless suites are named; `host` is the one installed here. Tests are the mixed ones, or those named
@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 say() { printf '%s\n' "muster: $*" >&2; }
 
 # shellcheck disable=SC2034 # read by debian-root.sh
-package=serf program=usr/bin/serf script=test:serf inside_id=$(id -u)
+package=serf program=usr/bin/serf script='test:slow -- serf-matrix' inside_id=$(id -u)
 . scripts/debian-root.sh
 
 suites=

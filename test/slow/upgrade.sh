@@ -1,13 +1,15 @@
 #!/bin/sh
-# sh test/slow/upgrade.sh        (npm run test:upgrade)
+# sh test/slow/upgrade.sh [COMMIT]        (npm run test:slow -- upgrade)
 #
-# Builds an earlier version of the agent from git in a temporary directory, and runs the tests that replace agents of that
-# version by agents of this one, and back. OLD_COMMIT names that version. Until there is a tag, the default is HEAD.
+# Builds an earlier version of the agent from git in previous-version.tmp, and runs the tests that replace agents of that
+# version by agents of this one, and back. The default is the newest tag. Until there is one, it is this commit.
 set -eu
 cd "$(dirname "$0")/../.."
 
-commit=${OLD_COMMIT:-HEAD}
-old=$(mktemp -d)
+commit=${1:-$(git describe --tags --abbrev=0 2>/dev/null || echo HEAD)}
+old=$PWD/previous-version.tmp
+rm -rf "$old"
+mkdir "$old"
 trap 'rm -rf "$old"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
@@ -23,4 +25,4 @@ else
   (cd "$old" && npm ci --no-audit --no-fund --loglevel=error >&2)
 fi
 (cd "$old" && node scripts/build.mjs)
-OLD_AGENT=$old/bin/muster sh scripts/alone.sh npx vitest run test/slow/previous-version.test.ts
+sh scripts/alone.sh npx vitest run test/slow/previous-version.test.ts

@@ -1,4 +1,5 @@
 /** Balancers in one process, with the real authority pebble. The name is a wildcard, so it needs no HAProxy. */
+// @module-tag system
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import { join } from 'node:path'

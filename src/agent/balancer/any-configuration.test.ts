@@ -1,3 +1,4 @@
+// @module-tag system
 import { execFileSync, spawnSync } from 'node:child_process'
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,9 +10,9 @@ import { type Random, seededRandom } from '../../base/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { balancerConfigOf } from './balancing.ts'
 
-/** More on demand: `CONFIGURATIONS=2000 SEED=7 npx vitest run src/agent/any-configuration`. */
-const COUNT = Number(process.env['CONFIGURATIONS'] ?? 60)
-const SEED = Number(process.env['SEED'] ?? 1)
+/** For other configurations, change these two. */
+const COUNT = 60
+const SEED = 1
 
 const directory = mkdtempSync(join(tmpdir(), 'any-'))
 const certificate = join(directory, 'site.pem')

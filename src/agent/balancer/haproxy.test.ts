@@ -11,7 +11,9 @@ import { settingsOf } from '../../../test/support/balancer-settings.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 
-test('an agent with another state directory adopts the running HAProxy instead of starting a second one', async () => {
+test('an agent with another state directory adopts the running HAProxy instead of starting a second one', {
+  tags: 'system',
+}, async () => {
   const dir = await mkdtemp(join(tmpdir(), 'mah-'))
   const config: BalancerConfig = {
     configPath: join(dir, 'one', 'haproxy.cfg'),

@@ -1,3 +1,4 @@
+// @module-tag system
 import { execFileSync } from 'node:child_process'
 import { mkdir, readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
 import { Agent, type IncomingMessage, request } from 'node:http'

@@ -39,7 +39,9 @@ test('no worker serves before the first one has loaded its file', () => {
   expect(processes).toMatchObject({ masterPid: 20_239, workerPid: undefined, oldWorkerPids: [] })
 })
 
-test('a failed reload is reported at once, the old worker serves, and the next reload succeeds', async () => {
+test('a failed reload is reported at once, the old worker serves, and the next reload succeeds', {
+  tags: 'system',
+}, async () => {
   const { socket, configPath, text } = await startHaproxy()
   const look = () => showProcesses(socket, systemClock)
   const { workerPid: first } = await look()
@@ -56,7 +58,9 @@ test('a failed reload is reported at once, the old worker serves, and the next r
   expect((await look()).workerPid).toBe(second)
 })
 
-test('an ended worker is reported at once, also if HAProxy keeps the connection open', async () => {
+test('an ended worker is reported at once, also if HAProxy keeps the connection open', {
+  tags: 'system',
+}, async () => {
   const { socket } = await startHaproxy()
   const answer = await askMaster(socket, '@!99999999 show stat', {
     timeoutMs: 5_000,

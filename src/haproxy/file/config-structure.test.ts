@@ -90,7 +90,9 @@ async function isAccepted(path: string, text: string): Promise<boolean> {
   })
 }
 
-test('HAProxy accepts every file that has the same structure as an accepted file', async () => {
+test('HAProxy accepts every file that has the same structure as an accepted file', {
+  tags: 'system',
+}, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'same-'))
   const path = join(directory, 'haproxy.cfg')
   let same = 0
@@ -101,7 +103,7 @@ test('HAProxy accepts every file that has the same structure as an accepted file
       same++
       return isAccepted(path, text)
     })
-    await fc.assert(holds, { numRuns: Number(process.env['SAME_RUNS'] ?? 30), maxSkipsPerRun: 1_000 })
+    await fc.assert(holds, { numRuns: 30, maxSkipsPerRun: 1_000 })
   } finally {
     await rm(directory, { recursive: true })
   }

@@ -1,3 +1,4 @@
+// @module-tag system
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
@@ -14,9 +15,7 @@ import { until } from '../../../lab/harness/wait.ts'
 
 afterEach(endAll)
 
-/** `npm run test:plan` asks for 500. */
-const PAIRS = Number(process.env['PLAN_PAIRS'] ?? 20)
-const SEED = Number(process.env['PLAN_SEED'] ?? 20_261_121)
+const SEED = 20_261_121
 
 /** Writes down what was sent to HAProxy's socket, whoever says what it was. */
 function listening(): { readonly log: Log; readonly sent: string[] } {
@@ -138,7 +137,19 @@ function randomServers(random: Random, { servers }: World): WantedServer[] {
   }))
 }
 
-test(`a plan equals what is applied, byte for byte, for ${PAIRS} random pairs of configurations`, async () => {
+test(
+  'a plan equals what is applied, byte for byte, for 20 random pairs of configurations',
+  { timeout: 600_000 },
+  () => comparePlans(20),
+)
+
+test(
+  'a plan equals what is applied, byte for byte, for 500 random pairs of configurations',
+  { tags: ['long', 'endurance'] },
+  () => comparePlans(500),
+)
+
+async function comparePlans(pairCount: number): Promise<void> {
   const random = seededRandom(SEED)
   const { log, sent } = listening()
   const made = await rig({ reloadSpacingMs: 1 }, { log })
@@ -170,7 +181,7 @@ test(`a plan equals what is applied, byte for byte, for ${PAIRS} random pairs of
   }
   const methods = new Map<string, number>()
   let config: BalancerConfig | undefined
-  for (let pair = 0; pair < PAIRS; pair++) {
+  for (let pair = 0; pair < pairCount; pair++) {
     const wanted = randomServers(random, world)
     balancer.setServers(wanted)
     const here = wanted.filter(({ liveness }) => liveness === 'alive').length
@@ -199,8 +210,9 @@ test(`a plan equals what is applied, byte for byte, for ${PAIRS} random pairs of
       commands: [],
     })
   }
-  if (PAIRS >= 100) expect([...methods.keys()].sort()).toEqual(['file', 'nothing', 'reload', 'runtime'])
-}, 600_000)
+  if (pairCount >= 100)
+    expect([...methods.keys()].sort()).toEqual(['file', 'nothing', 'reload', 'runtime'])
+}
 
 /** Every wanted server has proved itself. */
 function isQuiet(balancer: Balancer, wanted: number): boolean {

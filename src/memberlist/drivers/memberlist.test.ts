@@ -157,6 +157,7 @@ const isSerfHere = hasSerf()
 
 test.runIf(isSerfHere || process.env.CI === 'true')(
   'a real Serf agent accepts a Muster node as a member, and sees it leave',
+  { tags: 'system' },
   async () => {
     const updated = deferred<void>()
     const [gossipPort, rpcPort] = [await freePort(), await freePort()]

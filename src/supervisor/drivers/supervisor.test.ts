@@ -635,7 +635,9 @@ test('HAProxy keeps running until the balancer of the next agent adopts or stops
   await gone(pid as number)
 })
 
-test('HAProxy keeps its pid and its lock when it reloads, and the next agent adopts it', async () => {
+test('HAProxy keeps its pid and its lock when it reloads, and the next agent adopts it', {
+  tags: 'system',
+}, async () => {
   const haproxy = ['/usr/sbin/haproxy', '/usr/local/sbin/haproxy'].find(existsSync)
   if (haproxy === undefined) throw new Error('this test needs HAProxy: apt-get install haproxy')
   const file = join(directory, 'h.cfg')

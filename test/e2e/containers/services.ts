@@ -19,11 +19,6 @@ import {
 import { eventually } from '../../../lab/harness/wait.ts'
 import { apiRequest } from '../../../src/api/index.ts'
 
-/** `npm run test:deploys` does 20. */
-const REPLACEMENTS = process.env['DEPLOYS'] === undefined ? 1 : 20
-/** On a busy machine, the engine can need more than the default 10 s to replace a container. */
-const HOLD = process.env['DEPLOYS'] === undefined ? { time: '29s' } : {}
-
 /** An agent whose service is the sample application in a container, with the Node of this machine. */
 function hostOf(tier: Tier, more: object): TierAgent {
   const { web } = tier.services('web-2', 2) as { web: { env: Record<string, string> } }
@@ -55,9 +50,19 @@ async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
   expect({ lost, doubled, unknown, failures }).toEqual(none)
 }
 
-test('the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts', async () => {
+// On a busy machine, the engine can need more than the default 10 s to replace a container.
+test('the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts', () =>
+  replaceOnlyContainer({ time: '29s' }))
+
+test(
+  'the only container of a site is replaced within the time that requests wait by default',
+  { tags: 'long' },
+  () => replaceOnlyContainer({}),
+)
+
+async function replaceOnlyContainer(hold: object): Promise<void> {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: PATIENT_CHECK, hold: HOLD } } })
+  const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: PATIENT_CHECK, hold } } })
   const web = hostOf(tier, { ready: {}, healthcheck: { test: 'nc 127.0.0.1 3000 -e sleep 0' } })
   await untilReady(balancer, ['web-2'])
   await using load = loadOn(tier, { rates: { post: 50 }, timeoutMs: 40_000 })
@@ -75,9 +80,16 @@ test('the only container of a site loses no request when it is replaced, or when
   expect(status.services).toContainEqual(expect.objectContaining({ state: 'ready', restarts: 0 }))
   await expectNothingLost(tier, load)
   expect(containers()).toEqual(before)
-})
+}
 
-test('containers are replaced without losing a request, also after a restart of the engine', async () => {
+test('containers are replaced without losing a request, also after a restart of the engine', () =>
+  replaceContainers(1))
+
+test('containers are replaced 20 times without losing a request', { tags: ['long', 'endurance'] }, () =>
+  replaceContainers(20),
+)
+
+async function replaceContainers(times: number): Promise<void> {
   await using tier = await Tier.open(await hosts())
   const balancer = tier.balancer({}, {}, PATIENT_CHECK)
   const web = hostOf(tier, { replicas: 2 })
@@ -90,7 +102,7 @@ test('containers are replaced without losing a request, also after a restart of 
   await untilServers(2)
   await using load = loadOn(tier, { rates: { post: 50 } })
   const before = containers()
-  for (let replaced = 0; replaced < REPLACEMENTS; replaced++) await tier.ask(web, 'restart', 'web')
+  for (let replaced = 0; replaced < times; replaced++) await tier.ask(web, 'restart', 'web')
   await untilServers(2)
   const after = await eventually(containers, ids => ids.length === 2) // the old one stops last
   expect(after.filter(id => before.includes(id))).toEqual([])
@@ -104,7 +116,7 @@ test('containers are replaced without losing a request, also after a restart of 
   await tier.ask(web, 'restart', 'web-2') // now only `web` serves, until the new one is ready
   await expectNothingLost(tier, laterLoad)
   expect(containers()).toContain(after.find(id => containers().includes(id)))
-})
+}
 
 test('a service without an image, memory or a free port says so, and starts when that is repaired', async () => {
   await using tier = await Tier.open()

@@ -1,4 +1,4 @@
-/** `muster import` of the files in this directory. `npm run test:import` also sends requests. */
+/** `muster import` of the files in this directory. `traffic.test.ts` also sends requests. */
 import { writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, test } from 'vitest'

@@ -1,6 +1,6 @@
 /**
  * Stock HAProxy with the files in this directory, and Muster with what it has imported from them,
- * answer the same requests in the same way. Then a new member gets traffic. `npm run test:import`
+ * answer the same requests in the same way. Then a new member gets traffic.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -50,9 +50,10 @@ function startMuster(site: Tier, directory: string, env: Readonly<Record<string,
   return parse(readFileSync(file, 'utf8'))
 }
 
-test.concurrent.for(CONFIGS)(
-  '$path serves as before, or one sentence says why not',
-  async ({ path, text }) => {
+for (const { path, text } of CONFIGS)
+  test.concurrent(`${path} serves as before, or one sentence says why not`, {
+    tags: path.endsWith('/debian.cfg') ? [] : ['long'],
+  }, async () => {
     const { env, requests, member, refusal } = expectationsOf(text)
     await using site = await openSite()
     const directory = join(site.directory, 'muster')
@@ -95,5 +96,4 @@ test.concurrent.for(CONFIGS)(
       () => ask(site, [request]),
       ([answers = []]) => answers.some(answer => answer.includes(`\n${NEW}:`)),
     )
-  },
-)
+  })

@@ -109,35 +109,40 @@ function serf(address: Address, ...args: string[]): Promise<{ status: number; ou
   })
 }
 
-realTest('the serf command lists and filters the members of our agent', async () => {
-  const { address } = await served()
-  const all = await serf(address, 'members')
-  expect(all.out).toMatch(/^web-1 +10\.0\.0\.7:7946 +alive +role=web$/m)
-  expect((await serf(address, 'members', '-status=failed')).out).toMatch(/^gone /)
-  const json = JSON.parse(
-    (await serf(address, 'members', '-format=json', '-tag', 'role=w.b')).out,
-  ) as unknown
-  const protocol = { max: 5, min: 2, version: 5 }
-  expect(json).toEqual({
-    members: [
-      {
-        name: 'web-1',
-        addr: '10.0.0.7:7946',
-        port: 7946,
-        tags: { role: 'web' },
-        status: 'alive',
-        protocol,
-      },
-    ],
-  })
-  expect(await serf(address, 'members', '-name=(')).toEqual({
-    status: 1,
-    out: 'Error retrieving members: client closed\n',
-  })
-})
+realTest(
+  'the serf command lists and filters the members of our agent',
+  { tags: 'system' },
+  async () => {
+    const { address } = await served()
+    const all = await serf(address, 'members')
+    expect(all.out).toMatch(/^web-1 +10\.0\.0\.7:7946 +alive +role=web$/m)
+    expect((await serf(address, 'members', '-status=failed')).out).toMatch(/^gone /)
+    const json = JSON.parse(
+      (await serf(address, 'members', '-format=json', '-tag', 'role=w.b')).out,
+    ) as unknown
+    const protocol = { max: 5, min: 2, version: 5 }
+    expect(json).toEqual({
+      members: [
+        {
+          name: 'web-1',
+          addr: '10.0.0.7:7946',
+          port: 7946,
+          tags: { role: 'web' },
+          status: 'alive',
+          protocol,
+        },
+      ],
+    })
+    expect(await serf(address, 'members', '-name=(')).toEqual({
+      status: 1,
+      out: 'Error retrieving members: client closed\n',
+    })
+  },
+)
 
 realTest(
   'the serf commands join, tags, event, query, force-leave, info and leave work with our agent',
+  { tags: 'system' },
   async () => {
     const { agent, address } = await served()
     expect((await serf(address, 'join', '10.0.0.8', '192.0.2.1')).out).toContain(
@@ -170,19 +175,23 @@ realTest(
   },
 )
 
-realTest('the serf command needs the authentication key of our agent, if it has one', async () => {
-  const { address } = await served({ authKey: 'sekret' })
-  expect((await serf(address, 'members')).out).toBe(
-    'Error retrieving members: Authentication required\n',
-  )
-  expect((await serf(address, 'members', '-rpc-auth=wrong')).out).toContain(
-    'Invalid authentication token',
-  )
-  expect((await serf(address, 'members', '-rpc-auth=sekret')).out).toContain('web-1')
-  await expect(connectRpc(address, { timeoutMs: 5000, authKey: 'no' })).rejects.toMatchObject({
-    code: 'RPC_AUTH',
-  })
-})
+realTest(
+  'the serf command needs the authentication key of our agent, if it has one',
+  { tags: 'system' },
+  async () => {
+    const { address } = await served({ authKey: 'sekret' })
+    expect((await serf(address, 'members')).out).toBe(
+      'Error retrieving members: Authentication required\n',
+    )
+    expect((await serf(address, 'members', '-rpc-auth=wrong')).out).toContain(
+      'Invalid authentication token',
+    )
+    expect((await serf(address, 'members', '-rpc-auth=sekret')).out).toContain('web-1')
+    await expect(connectRpc(address, { timeoutMs: 5000, authKey: 'no' })).rejects.toMatchObject({
+      code: 'RPC_AUTH',
+    })
+  },
+)
 
 test('our client works with our agent: members, tags, joins, streams and queries', async () => {
   const { agent, address } = await served()
@@ -251,6 +260,7 @@ test('invalid bytes close only the connection of the client that has sent them',
 
 realTest(
   'our client works with a real Serf agent: members, tags, events, queries and leave',
+  { tags: 'system' },
   async () => {
     const [bind, rpc] = ['127.0.0.1:23946', loopback(23373)]
     const args = [

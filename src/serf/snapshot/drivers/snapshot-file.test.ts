@@ -162,6 +162,7 @@ test('a snapshot that appears while the agent runs (a disk mounted late) is move
 
 rootTest(
   'a full disk is logged once, and when there is room again the file gets the complete state',
+  { tags: 'system' },
   async () => {
     const disk = directory()
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', disk])
@@ -191,19 +192,23 @@ rootTest(
   },
 )
 
-rootTest('closing the snapshot tries a disk that was full once more without a pause', async () => {
-  const disk = directory()
-  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', disk])
-  onTestFinished(() => void execFileSync('umount', [disk]))
-  const { file, snapshot, text } = await opened(join(disk, 's'))
-  writeFileSync(join(disk, 'filler'), 'x'.repeat(16_000))
-  file.append(snapshot.recordEvent(joined('a')))
-  await file.flush(false)
-  rmSync(join(disk, 'filler'))
-  file.append(snapshot.recordLeave())
-  await file.close()
-  expect(text()).toContain('leave\n')
-})
+rootTest(
+  'closing the snapshot tries a disk that was full once more without a pause',
+  { tags: 'system' },
+  async () => {
+    const disk = directory()
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', disk])
+    onTestFinished(() => void execFileSync('umount', [disk]))
+    const { file, snapshot, text } = await opened(join(disk, 's'))
+    writeFileSync(join(disk, 'filler'), 'x'.repeat(16_000))
+    file.append(snapshot.recordEvent(joined('a')))
+    await file.flush(false)
+    rmSync(join(disk, 'filler'))
+    file.append(snapshot.recordLeave())
+    await file.close()
+    expect(text()).toContain('leave\n')
+  },
+)
 
 test('a large snapshot is compacted, and its permissions and a symbolic link to it stay', async () => {
   const base = directory()

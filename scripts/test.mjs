@@ -1,0 +1,153 @@
+// node scripts/test.mjs unit|test|slow|package [NAME…] [VITEST_OPTION…]        (npm run test:unit, npm test, …)
+//
+// Runs one of the four suites. With names, it runs only the files that have one of them in their path.
+// Exit status 1: a test has failed. 2: there was no test to run.
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs'
+import { relative } from 'node:path'
+
+const VITEST = 'node_modules/.bin/vitest'
+const LOGS = 'test-logs'
+/** The end of a log has Vitest's failures, or the last words of a script. */
+const LOG_LINES_SHOWN = 200
+
+const LONG = ['--tagsFilter', 'long']
+const ONE_BY_ONE = '--no-file-parallelism'
+
+/**
+ * The stages of each suite. They run one after another, and the steps of one stage run side by side. A step is a
+ * `script`, or Vitest on some `projects`. With `file`, it takes only that file. A file belongs to the first step that takes it.
+ */
+const SUITES = {
+  unit: [[{ name: 'unit', projects: ['modules'], options: ['--tagsFilter', '!long && !system'] }]],
+  test: [
+    [{ name: 'test', projects: ['modules', 'e2e', 'dashboard'], options: ['--tagsFilter', '!long'] }],
+  ],
+  slow: [
+    // Both mostly wait. All other steps need the processors, or count on a quiet machine.
+    [
+      { name: 'dashboard', projects: ['dashboard'], options: [...LONG, ONE_BY_ONE] },
+      { name: 'https', file: 'test/e2e/https.test.ts', options: [...LONG, '--sequence.concurrent'] },
+    ],
+    [{ name: 'containers', file: 'test/e2e/containers.test.ts', options: LONG }],
+    [{ name: 'long', projects: ['modules', 'e2e'], options: LONG }],
+    [{ name: 'upgrade', script: 'test/slow/upgrade.sh', file: 'test/slow/previous-version.test.ts' }],
+    [{ name: 'slow', projects: ['slow'], options: [ONE_BY_ONE] }],
+    [{ name: 'serf-matrix', script: 'test/slow/serf-matrix.sh' }],
+    [{ name: 'haproxy-matrix', script: 'test/slow/haproxy-matrix.sh' }],
+  ],
+  package: ['package', 'site', 'applications', 'containers'].map(name => [
+    { name, script: `test/package/${name}.sh` },
+  ]),
+}
+
+const [suite, ...words] = process.argv.slice(2)
+const firstOption = words.findIndex(word => word.startsWith('-'))
+const names = firstOption < 0 ? words : words.slice(0, firstOption)
+const givenOptions = words.slice(names.length)
+
+const running = new Set()
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
+  process.on(signal, () => {
+    for (const child of running) child.kill(signal)
+    process.exit(130)
+  })
+
+const stages = chooseStages()
+if (stages.length === 0)
+  refuse(`no file of this suite has ${names.map(name => `"${name}"`).join(' or ')} in its path`)
+if (suite === 'test' && words.length === 0 && !(await succeeds(['npm', 'run', '--silent', 'check']))) {
+  console.error('muster: types, lint or format are wrong, see above; no test was run')
+  process.exit(1)
+}
+mkdirSync(LOGS, { recursive: true })
+const hasManySteps = stages.flat().length > 1
+const results = []
+for (const steps of stages) results.push(...(await Promise.all(steps.map(runStep))))
+if (hasManySteps)
+  console.log(`\nSummary (the whole output is in ${LOGS}/):\n${results.map(lineOf).join('\n')}`)
+if (results.some(({ hasPassed }) => !hasPassed)) process.exit(1)
+if (results.every(({ passedCount }) => passedCount === 0))
+  refuse('these files have no such test in this suite')
+
+function refuse(reason) {
+  console.error(
+    `muster: no test was run: ${reason}. The suites are test:unit, test, test:slow and test:package; see CONTRIBUTING.md`,
+  )
+  process.exit(2)
+}
+
+/** Gives each step its files, and leaves out the steps for which the names leave nothing. */
+function chooseStages() {
+  const listed = JSON.parse(
+    execFileSync(VITEST, ['list', '--filesOnly', '--json'], { encoding: 'utf8' }),
+  )
+  const free = new Map(listed.map(({ file, projectName }) => [relative('.', file), projectName]))
+  const isNamed = path =>
+    names.length === 0 || names.some(name => path.includes(name.replace(/^\.\//, '')))
+  const withFiles = step => {
+    const files = [...free.keys()].filter(
+      file => file === step.file || step.projects?.includes(free.get(file)),
+    )
+    for (const file of files) free.delete(file)
+    // All scripts of one suite are in one folder, whose name would choose them all.
+    const isChosen =
+      files.some(isNamed) ||
+      (step.script && (isNamed(step.script.split('/').at(-1)) || names.includes(step.script)))
+    return isChosen ? [{ ...step, files: files.filter(isNamed) }] : []
+  }
+  return SUITES[suite].map(steps => steps.flatMap(withFiles)).filter(steps => steps.length > 0)
+}
+
+/** Runs a step. If there are many, its output goes to a file, and is shown only after a failure. */
+async function runStep(step) {
+  const [log, counts] = ['log', 'json'].map(ending => `${LOGS}/${step.name}.${ending}`)
+  rmSync(counts, { force: true })
+  if (hasManySteps) console.log(`${step.name}: started`)
+  const startedAtMs = performance.now()
+  const hasPassed = await succeeds(commandOf(step, counts), hasManySteps ? log : undefined)
+  const minutes = (performance.now() - startedAtMs) / 60_000
+  const { numPassedTests, numFailedTests } = existsSync(counts)
+    ? JSON.parse(readFileSync(counts, 'utf8'))
+    : {}
+  const result = {
+    name: step.name,
+    hasPassed,
+    minutes,
+    passedCount: numPassedTests,
+    failedCount: numFailedTests,
+  }
+  if (hasManySteps && !hasPassed)
+    console.log(readFileSync(log, 'utf8').split('\n').slice(-LOG_LINES_SHOWN).join('\n'))
+  if (hasManySteps) console.log(lineOf(result))
+  return result
+}
+
+function commandOf({ script, files, options }, counts) {
+  if (script !== undefined) return ['sh', script]
+  const alone = suite === 'unit' ? [] : ['sh', 'scripts/alone.sh']
+  const report = [
+    `--reporter=${hasManySteps ? 'default' : 'minimal'}`,
+    '--reporter=json',
+    `--outputFile.json=${counts}`,
+  ]
+  return [...alone, VITEST, 'run', ...files, ...options, ...report, ...givenOptions]
+}
+
+/** @param log a file for the output. Default: the terminal */
+async function succeeds([program, ...args], log) {
+  const output = log === undefined ? 'inherit' : openSync(log, 'w')
+  const child = spawn(program, args, { stdio: ['ignore', output, output] })
+  if (log !== undefined) closeSync(output)
+  running.add(child)
+  const [status] = await once(child, 'exit')
+  running.delete(child)
+  return status === 0
+}
+
+function lineOf({ name, hasPassed, minutes, passedCount, failedCount }) {
+  const counts =
+    passedCount === undefined ? '' : `, tests: ${passedCount} passed, ${failedCount} failed`
+  return `${name.padEnd(15)} ${hasPassed ? 'passed' : 'FAILED'} in ${minutes.toFixed(1)} min${counts}`
+}
