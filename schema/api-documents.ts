@@ -50,12 +50,16 @@ export function openApiDocument(): string {
     scheme: 'bearer',
     description: 'A key or a code from `muster dashboard`.',
   }
+  const error = {
+    description: 'An error. docs/api.md explains each status.',
+    content: contentOf(MEDIA_TYPES.json, 'ErrorAnswer'),
+  }
   const document = {
     openapi: '3.1.0',
     info: { title: "Muster's agent", version: 'v1', description },
     servers: [{ url: 'http://127.0.0.1:7374', description: 'The setting `api.listen`.' }],
     paths,
-    components: { schemas: answerSchemas(), securitySchemes: { key } },
+    components: { schemas: answerSchemas(), responses: { Error: error }, securitySchemes: { key } },
   }
   return `${JSON.stringify(document, undefined, 2)}\n`
 }
@@ -120,7 +124,6 @@ An answer whose status is not 200 is an [ErrorAnswer](#erroranswer).
 
 function operationOf(endpoint: string, route: Route): object {
   const { summary, rights, body, answer, format = 'json' } = route
-  const contentOf = (type: string, name: string) => ({ [type]: { schema: { $ref: SCHEMAS + name } } })
   const keyed = rights.filter(caller => KEYED_CALLERS.includes(caller))
   return {
     operationId: endpoint
@@ -141,9 +144,14 @@ function operationOf(endpoint: string, route: Route): object {
     },
     responses: {
       200: { description: 'Success.', content: contentOf(MEDIA_TYPES[format], answer) },
-      default: { description: 'An error.', content: contentOf(MEDIA_TYPES.json, 'ErrorAnswer') },
+      '4XX': { $ref: '#/components/responses/Error' },
+      '5XX': { $ref: '#/components/responses/Error' },
     },
   }
+}
+
+function contentOf(mediaType: string, schemaName: string): object {
+  return { [mediaType]: { schema: { $ref: SCHEMAS + schemaName } } }
 }
 
 function parametersOf({ query, rights }: Route): Parameter[] {

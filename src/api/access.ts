@@ -22,6 +22,7 @@ export function socketAccess({ method, path }: Received): Access {
   return refuse(404, `this path does not exist; known paths are ${[...paths].join(', ')}`)
 }
 
+/** Checks a request that has come with a valid key of this role. */
 export function keyAccess({ method, path }: Received, role: Role): Access {
   const route = routeOf(`${method} ${path}`)
   if (route?.rights.includes(role)) return { route }

@@ -29,6 +29,7 @@ export type ClientRequestOf<E extends Endpoint> = RequestOf<E> & {
   readonly node?: ('ring' extends Routes[E]['rights'][number] ? string : never) | undefined
 }
 
+/** The answer to a request that has succeeded. */
 export type AnswerOf<E extends Endpoint> = Infer<(typeof answers)[Routes[E]['answer']]>
 
 /** Calls `listener` with each event of a stream. @returns a function that ends this */
@@ -62,6 +63,7 @@ export interface ApiBackend {
   readonly handlers: Partial<Handlers>
 }
 
+/** What a server knows about the sender of a request. */
 export interface Sender {
   /** The address of another agent. Undefined for all other callers. */
   readonly ip?: string | undefined

@@ -1,5 +1,6 @@
 import type { HistoryRecord } from './answers/index.ts'
 
+/** A record as the texts of one line in `muster history`. */
 export interface RecordColumns {
   readonly who: string
   readonly what: string

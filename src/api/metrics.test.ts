@@ -12,8 +12,15 @@ const server = (name: string, state: ReportServer['state']) => ({
 
 function samplesOf(changes: Partial<HealthReport>): string[] {
   const report: HealthReport = {
-    ...{ node: 'lb-1', hears: { alive: 2, all: 3 }, addresses: [], balancers: [] },
-    ...{ problems: [], pools: [], routes: [], jobs: [], changes: [] },
+    node: 'lb-1',
+    hears: { alive: 2, all: 3 },
+    addresses: [],
+    balancers: [],
+    problems: [],
+    pools: [],
+    routes: [],
+    jobs: [],
+    changes: [],
     verdict: { harm: 'reserve', trouble: '', users: '', detail: '' },
     ...changes,
   }

@@ -1,4 +1,4 @@
-/** The site in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
+/** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
 import type { Harm, ReportMoment, HealthReport, TrafficHistory } from './answers/index.ts'
 
 /** A sample without a value is left out. */

@@ -16,7 +16,10 @@ export interface Route {
   readonly rights: readonly Caller[]
   /** The parameters in the URL, made of the schemas in `params.ts`. Other parameters are ignored. */
   readonly query?: z.ZodObject
-  /** The JSON body of the request. Without this schema, no body is read. */
+  /**
+   * The JSON body of the request, at most 64 KiB. Without this schema, no body is read. The sender's name
+   * belongs into the parameter `user`, because the servers check only that one.
+   */
   readonly body?: z.ZodType
   /**
    * The name of a schema in `answers/`. Only types, documents and tests need those schemas. So the table
@@ -33,6 +36,7 @@ export interface Route {
   readonly audit?: Audit
 }
 
+/** Says how the journal gets an action of the dashboard. */
 export interface Audit {
   /** The same request on the command line: the words before and after the name of the server or service. */
   readonly command: readonly [before: string, after?: string]

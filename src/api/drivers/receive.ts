@@ -3,7 +3,7 @@ import { ApiResponseError } from '../errors.ts'
 import type { Received } from '../respond.ts'
 
 /** With all 512 connections of a server, the bodies take 32 MiB. */
-export const BODY_BYTES_MAX = 64 * 1024
+const BODY_BYTES_MAX = 64 * 1024
 
 /** Reads the first line of a request. Node throws away a body that nobody reads, once the answer is sent. */
 export function receive(request: IncomingMessage): Received {

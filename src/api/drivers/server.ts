@@ -10,11 +10,12 @@ import { receive } from './receive.ts'
 import { send } from './send.ts'
 import { Streams } from './streams.ts'
 
-export interface ApiConfig {
+interface ApiConfig {
   /** Path of the unix socket. The directory must exist. */
   readonly socketPath: string
 }
 
+/** What each of the three servers needs. */
 export interface ApiDeps {
   readonly log: Log
   /** Returns undefined while the agent starts. */
@@ -74,6 +75,7 @@ export function handleRequests(
   return { [Symbol.asyncDispose]: () => close(server) }
 }
 
+/** Resolves when the server listens. A unix socket gets the mode 0600. @throws the system's error */
 export function listen(
   server: Server,
   where: { path: string } | { host: string; port: number },
