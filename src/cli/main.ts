@@ -14,8 +14,7 @@ function serfArguments(): string[] | undefined {
 async function main(): Promise<void> {
   const serfArgs = serfArguments()
   if (serfArgs !== undefined) {
-    const { runSerf } = await import('./serf/run.ts')
-    const { processConsole } = await import('./serf-console.ts')
+    const { processConsole, runSerf } = await import('./commands/serf.ts')
     const exitCode = await runSerf(serfArgs, processConsole())
     process.exit(exitCode) // open handles could keep the process alive
   }

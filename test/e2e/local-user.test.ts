@@ -29,15 +29,23 @@ test("commands use sockets of the agent's user, and no port gives rights", async
   expect(answer.headers.get('location')).toContain('st=DENY')
 })
 
-test("while the agent is down, Serf's command sends no key to a port that any user can take", async () => {
+test("while the agent is down, Serf's command sends nothing to a port that any user can take", async () => {
   await using tier = await Tier.open()
   const file = join(tier.directory, 'muster.yaml')
   writeFileSync(file, '')
   const env = { MUSTER_CONFIG_FILE: file, MUSTER_RUN_DIR: tier.directory }
-  const command = [MUSTER, 'serf', 'keys', '-install', KEY]
-  const { status, stdout } = spawnSync(process.execPath, command, { env, encoding: 'utf8' })
-  expect(stdout).toContain('The key was not sent to 127.0.0.1:7373')
-  expect(status).toBe(1)
+  for (const words of [
+    ['keys', '-install', KEY],
+    ['members', '-rpc-auth', 'secret'],
+    ['event', 'deploy', 'secret'],
+  ]) {
+    const { status, stdout } = spawnSync(process.execPath, [MUSTER, 'serf', ...words], {
+      env,
+      encoding: 'utf8',
+    })
+    expect(stdout).toContain('Nothing was sent to 127.0.0.1:7373')
+    expect(status).toBe(1)
+  }
 })
 
 test('muster doctor warns of RPC on TCP, unless it has a key', async () => {

@@ -5,7 +5,8 @@ import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { waitForAgent } from './wait-for-agent.ts'
 import { option } from '../options/command-spec.ts'
-import { parseFormat } from '../output/output.ts'
+import { formatOf, parseFormat, printJson } from '../output/output.ts'
+import { type Printer, printerFor } from '../output/printer.ts'
 
 /** For the commands that have this option in Serf. */
 export const FORMAT_OPTION = option(
@@ -30,6 +31,23 @@ export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => P
   const address = options.rpcAddr ?? variable
   using client = await (address === undefined ? connectSocket(options) : connectTcp(address, options))
   return await use(client)
+}
+
+/**
+ * Runs the work of a command that Serf has, too.
+ * @param work prints the text, and returns the document for `-o json`
+ */
+export async function runOverRpc(
+  options: RpcOptions,
+  work: (client: RpcClient, printer: Printer) => Promise<object>,
+): Promise<void> {
+  const document = await withRpc(options, client => work(client, printerFor(options)))
+  if (formatOf(options) === 'json') printJson(document)
+}
+
+/** Returns the name that the agent has in the ring. */
+export async function agentName(client: RpcClient): Promise<string> {
+  return (await client.stats())['agent']?.['name'] ?? ''
 }
 
 async function connectSocket(options: RpcOptions): Promise<RpcClient> {

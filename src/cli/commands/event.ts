@@ -1,7 +1,11 @@
-import { report } from '../output/output.ts'
-import { type RpcOptions, withRpc } from '../client/rpc.ts'
-import { UsageError } from '../output/usage-error.ts'
+import type { RpcClient } from '../../serf/index.ts'
+import { type RpcOptions, runOverRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
+import type { Printer } from '../output/printer.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { withAgent } from '../serf/connect.ts'
+import { parseOptions, printErrorAndHelp, type SerfCommand } from '../serf/console.ts'
+import { TOO_MANY_ARGUMENTS } from '../serf/texts.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -9,19 +13,41 @@ export const command: CommandSpec = {
   ],
   examples: ['muster event --coalesce=false deploy v42'],
   connection: 'rpc',
-  run: (options, [name = '', payload]) => runEvent(options, name, payload),
+  async run(options: EventOptions, [name = '', payload = '']) {
+    const text = options.coalesce ?? 'true'
+    if (text !== 'true' && text !== 'false')
+      throw new UsageError(`--coalesce: "${text}" is neither true nor false`)
+    await runOverRpc(options, (client, printer) =>
+      sendEvent(client, printer, name, payload, text === 'true'),
+    )
+  },
 }
 
 interface EventOptions extends RpcOptions {
   readonly coalesce?: string
 }
 
-async function runEvent(options: EventOptions, name: string, payload = ''): Promise<void> {
-  const text = options.coalesce ?? 'true'
-  if (text !== 'true' && text !== 'false')
-    throw new UsageError(`--coalesce: "${text}" is neither true nor false`)
-  const coalesce = text === 'true'
-  await withRpc(options, client => client.event(name, Buffer.from(payload), coalesce))
-  const sentence = `Event '${name}' dispatched! Coalescing enabled: ${coalesce}`
-  report(options, sentence, { event: name, payload, coalesce })
+export const serfCommand: SerfCommand = async (args, console) => {
+  const parsed = parseOptions(console, 'event', { coalesce: 'boolean' }, args)
+  if (parsed === undefined) return 1
+  const [name, payload = '', ...more] = parsed.rest
+  if (name === undefined) return printErrorAndHelp(console, 'event', 'An event name must be specified.')
+  if (more.length > 0) return printErrorAndHelp(console, 'event', TOO_MANY_ARGUMENTS)
+  const coalesce = parsed.flags.coalesce ?? true
+  return withAgent(console, parsed.flags, 'Error sending event', async (client, printer) => {
+    await sendEvent(client, printer, name, payload, coalesce)
+    return 0
+  })
+}
+
+async function sendEvent(
+  client: RpcClient,
+  printer: Printer,
+  name: string,
+  payload: string,
+  coalesce: boolean,
+) {
+  await client.event(name, Buffer.from(payload), coalesce)
+  printer.message(`Event '${name}' dispatched! Coalescing enabled: ${coalesce}`)
+  return { event: name, payload, coalesce }
 }

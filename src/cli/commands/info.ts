@@ -1,21 +1,46 @@
-import { formatOf, print, printJson } from '../output/output.ts'
-import { FORMAT_OPTION, type RpcOptions, withRpc } from '../client/rpc.ts'
-import { sortedEntries } from '../serf/go-text.ts'
-import { printable } from '../output/table.ts'
+import type { RpcClient } from '../../serf/index.ts'
+import { FORMAT_OPTION, runOverRpc } from '../client/rpc.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
+import { sortedEntries, sortedRecord } from '../output/sorted.ts'
+import { withAgent } from '../serf/connect.ts'
+import { parseOptions, printFormatted, type SerfCommand } from '../serf/console.ts'
+import { jsonText } from '../serf/go-text.ts'
 
 export const command: CommandSpec = {
   options: [FORMAT_OPTION],
   examples: ['muster info -o json'],
   connection: 'rpc',
-  run: runInfo,
+  run: options =>
+    runOverRpc(options, async (client, printer) => {
+      const stats = await sortedStats(client)
+      for (const line of linesOf(stats)) printer.data(line)
+      return stats
+    }),
 }
 
-async function runInfo(options: RpcOptions): Promise<void> {
-  const stats = await withRpc(options, client => client.stats())
-  if (formatOf(options) === 'json') return printJson(stats)
-  for (const [section, fields] of sortedEntries(stats)) {
-    print(`${printable(section)}:`)
-    for (const [key, value] of sortedEntries(fields)) print(`\t${printable(`${key} = ${value}`)}`)
-  }
+export const serfCommand: SerfCommand = async (args, console) => {
+  const parsed = parseOptions(console, 'info', { format: 'text' }, args)
+  if (parsed === undefined) return 1
+  return withAgent(console, parsed.flags, 'Error querying agent', async client => {
+    const stats = await sortedStats(client)
+    return printFormatted(console, parsed.flags.format ?? 'text', {
+      json: () => jsonText(stats),
+      text: () => linesOf(stats).join('\n'),
+    })
+  })
+}
+
+/** The fields of each section. */
+type Stats = Record<string, Record<string, string>>
+
+async function sortedStats(client: RpcClient): Promise<Stats> {
+  const sections = sortedEntries(await client.stats())
+  return Object.fromEntries(sections.map(([name, fields]) => [name, sortedRecord(fields)]))
+}
+
+function linesOf(stats: Stats): string[] {
+  return Object.entries(stats).flatMap(([section, fields]) => [
+    `${section}:`,
+    ...Object.entries(fields).map(([key, value]) => `\t${key} = ${value}`),
+  ])
 }

@@ -1,17 +1,20 @@
-import { formatOf, type OutputOptions, print, printJson } from '../output/output.ts'
-import { newKey } from '../serf/keygen.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
+import { newKey } from '../options/key-input.ts'
+import { formatOf, print, printJson } from '../output/output.ts'
+import { printLine, type SerfCommand } from '../serf/console.ts'
 
 export const command: CommandSpec = {
   options: [],
   examples: ['(umask 077; muster keygen >ring.key)'],
   connection: 'none',
-  run: runKeygen,
+  async run(options) {
+    const key = newKey()
+    if (formatOf(options) === 'json') printJson({ key })
+    else print(key)
+  },
 }
 
-/** Prints a new key for `muster agent -encrypt` or `muster keys -install`. */
-async function runKeygen(options: OutputOptions): Promise<void> {
-  const key = newKey()
-  if (formatOf(options) === 'json') printJson({ key })
-  else print(key)
+export const serfCommand: SerfCommand = async (_args, console) => {
+  printLine(console, newKey())
+  return 0
 }

@@ -1,13 +1,16 @@
 import { RefusedError } from '../../api/index.ts'
 import { formatCount } from '../../base/index.ts'
 import { type KeySummary, type RpcClient, RpcKeyError } from '../../serf/index.ts'
-import { readKeys } from '../options/key-input.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
-import { newKey } from '../serf/keygen.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+import { newKey, readKeys } from '../options/key-input.ts'
+import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable, printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { type CommandSpec, option } from '../options/command-spec.ts'
+import { withAgent } from '../serf/connect.ts'
+import { parseOptions, printError, printLine, type SerfCommand } from '../serf/console.ts'
+import { columns } from '../serf/go-text.ts'
+import { HELP } from '../serf/texts.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -33,13 +36,59 @@ interface KeysOptions extends RpcOptions {
   readonly remove?: string
 }
 
-const RESULT_TEXTS = {
-  list: 'Keys, and how many nodes have each of them',
+const SUCCESS = {
+  list: 'Keys gathered, listing cluster keys...',
   install: 'Successfully installed key!',
   use: 'Successfully changed primary key!',
   remove: 'Successfully removed key!',
+} as const
+
+const RESULT_TEXTS = {
+  ...SUCCESS,
+  list: 'Keys, and how many nodes have each of them',
   rotate: 'All members have saved a new ring key. New hosts and containers need it: muster keys --list',
 } as const
+
+const SERF_OPERATIONS = ['install', 'use', 'remove', 'list'] as const
+
+const SERF_TEXTS = {
+  install: { start: 'Installing key on all members...', failure: 'Error installing key' },
+  use: { start: 'Changing primary key on all members...', failure: 'Error changing primary key' },
+  remove: { start: 'Removing key on all members...', failure: 'Error removing key' },
+  list: { start: 'Asking all members for installed keys...', failure: 'Failed to gather member keys' },
+} as const
+
+const SERF_FLAGS = { install: 'text', use: 'text', remove: 'text', list: 'boolean' } as const
+
+export const serfCommand: SerfCommand = async (args, console) => {
+  const parsed = parseOptions(console, 'keys', SERF_FLAGS, args)
+  if (parsed === undefined) return 1
+  const { flags } = parsed
+  const [operation, ...more] = SERF_OPERATIONS.filter(name => flags[name])
+  if (more.length > 0)
+    return printError(console, 'Only one of -install, -use, -remove, or -list allowed')
+  if (operation === undefined) {
+    console.out(HELP.keys)
+    return 1
+  }
+  const texts = SERF_TEXTS[operation]
+  const key = operation === 'list' ? '' : flags[operation]
+  return withAgent(console, flags, `\n${texts.failure}`, async client => {
+    printLine(console, `==> ${texts.start}`)
+    const answer = await client.keys(operation, key).catch((failure: unknown) => {
+      const nodeErrors = failure instanceof RpcKeyError ? Object.entries(failure.answer.messages) : []
+      if (nodeErrors.length > 0)
+        printLine(console, columns(nodeErrors.map(([node, text]) => `failed: | ${node} | ${text}`)))
+      throw failure
+    })
+    printLine(console, `==> ${SUCCESS[operation]}`)
+    if (operation === 'list') {
+      const lines = keyRows(answer).map(row => row.join(' | '))
+      printLine(console, `\n${columns(lines)}`)
+    }
+    return 0
+  })
+}
 
 /** An answer is one packet, and can be lost. */
 const STEP_TRIES = 3
@@ -67,7 +116,7 @@ async function runKeys(options: KeysOptions): Promise<void> {
   printNodeMessages(answer)
   if (format === 'json') return printJson(answer)
   printMessage(RESULT_TEXTS[operation])
-  const rows = Object.entries(answer.keys).map(([text, count]) => [text, `[${count}/${answer.nodes}]`])
+  const rows = keyRows(answer)
   if (rows.length > 0) print(formatTable(rows))
 }
 
@@ -116,4 +165,9 @@ function operationFrom(options: KeysOptions): Operation {
   const [operation, ...more] = operations.filter(name => options[name] !== undefined)
   if (operation !== undefined && more.length === 0) return operation
   throw new UsageError('use one of -list, -rotate, -install KEY, -use KEY and -remove KEY')
+}
+
+/** Returns each key, and how many nodes have it. */
+function keyRows({ keys, nodes }: KeySummary): string[][] {
+  return Object.entries(keys).map(([key, count]) => [key, `[${count}/${nodes}]`])
 }

@@ -1,9 +1,11 @@
 import { apiRequest } from '../../api/index.ts'
 import type { RpcClient } from '../../serf/index.ts'
+import { agentName, type RpcOptions, runOverRpc } from '../client/rpc.ts'
 import { type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
-import { report } from '../output/output.ts'
-import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
+import type { Printer } from '../output/printer.ts'
+import { withAgent } from '../serf/connect.ts'
+import { parseOptions, type SerfCommand } from '../serf/console.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -13,7 +15,13 @@ export const command: CommandSpec = {
   notes: 'Exit status 4: the agent stays, because a pool would have too few servers or no balancer.',
   examples: ['muster leave --force --reason "the rack is moved"'],
   connection: 'rpc',
-  run: runLeave,
+  async run(options: LeaveOptions) {
+    const params = reasonParams(options)
+    await runOverRpc(options, async (client, printer) => {
+      await checkLeave(client, socketOf(options), params)
+      return await leave(client, printer)
+    })
+  },
 }
 
 interface LeaveOptions extends RpcOptions {
@@ -21,14 +29,20 @@ interface LeaveOptions extends RpcOptions {
   readonly reason?: string
 }
 
-/** Makes the agent drain its services, leave the cluster and end. Waits until it has ended. */
-async function runLeave(options: LeaveOptions): Promise<void> {
-  const params = reasonParams(options)
-  await withRpc(options, async client => {
-    await checkLeave(client, socketOf(options), params)
-    await client.leave()
+export const serfCommand: SerfCommand = async (args, console) => {
+  const parsed = parseOptions(console, 'leave', {}, args)
+  if (parsed === undefined) return 1
+  return withAgent(console, parsed.flags, 'Error leaving', async (client, printer) => {
+    await leave(client, printer)
+    return 0
   })
-  report(options, 'Graceful leave complete', { left: true })
+}
+
+/** Makes the agent drain its services, leave the ring and end. Waits until it has ended. */
+async function leave(client: RpcClient, printer: Printer) {
+  await client.leave()
+  printer.message('Graceful leave complete')
+  return { left: true }
 }
 
 /**
@@ -40,6 +54,6 @@ async function runLeave(options: LeaveOptions): Promise<void> {
 async function checkLeave(client: RpcClient, socket: string, params: ReasonOptions) {
   const status = await apiRequest(socket, 'GET /v1/status').catch(() => undefined)
   if (status === undefined) return
-  const { agent } = await client.stats()
-  if (status.node === agent?.['name']) await apiRequest(socket, 'POST /v1/leave-check', params)
+  if (status.node === (await agentName(client)))
+    await apiRequest(socket, 'POST /v1/leave-check', params)
 }

@@ -1,8 +1,28 @@
-import { membersJson, membersText } from './members-text.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { systemClock } from '../../base/index.ts'
+import type { MembersFilter, SerfMember } from '../../serf/index.ts'
 import { FORMAT_OPTION, type RpcOptions, withRpc } from '../client/rpc.ts'
-import { tagsFrom } from '../options/tag-options.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
+import { tagsFrom } from '../options/tag-options.ts'
+import {
+  changeLine,
+  changesBetween,
+  memberCells,
+  type MemberChange,
+  memberJson,
+  membersJson,
+  membersText,
+  printableMember,
+} from '../output/members-text.ts'
+import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
+import { withAgent } from '../serf/connect.ts'
+import {
+  parseOptions,
+  parseTags,
+  printFormatted,
+  printLine,
+  type SerfCommand,
+} from '../serf/console.ts'
+import { columns, jsonText } from '../serf/go-text.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -28,13 +48,77 @@ interface MembersOptions extends RpcOptions {
   readonly watch?: boolean
 }
 
-export async function runMembers(options: MembersOptions): Promise<void> {
+export const SERF_FLAGS = {
+  detailed: 'boolean',
+  format: 'text',
+  name: 'text',
+  role: 'text',
+  status: 'text',
+  tag: 'list',
+} as const
+
+export const serfCommand: SerfCommand = async (args, console) => {
+  const parsed = parseOptions(console, 'members', SERF_FLAGS, args)
+  if (parsed === undefined) return 1
+  const { flags } = parsed
+  const tags = parseTags(console, flags.tag ?? [])
+  if (tags === undefined) return 1
+  const { name = '', status = '', role = '' } = flags
+  if (role !== '') printLine(console, "Deprecation warning: 'Role' has been replaced with 'Tags'")
+  const filter = { name, status, tags: role === '' ? tags : { ...tags, role } }
+  return withAgent(console, flags, 'Error retrieving members', async client => {
+    const list = await client.members(filter)
+    // Serf prints an empty list as null.
+    return printFormatted(console, flags.format ?? 'text', {
+      json: () => jsonText({ members: list.length === 0 ? null : list.map(memberJson) }),
+      text: () => columns(list.map(member => memberCells(member, flags.detailed === true).join('|'))),
+    })
+  })
+}
+
+async function runMembers(options: MembersOptions): Promise<void> {
   const { name = '', status = '', tag = [], role } = options
   const roleTag = role === undefined ? {} : { role }
   const filter = { name, status, tags: { ...tagsFrom(tag), ...roleTag } }
-  if (options.watch === true) return (await import('./members-watch.ts')).watchMembers(options, filter)
+  if (options.watch === true) return watchMembers(options, filter)
   const members = await withRpc(options, client => client.members(filter))
   if (formatOf(options) === 'json') printJson(membersJson(members))
   else if (members.length > 0) print(membersText(members, options.detailed === true))
   else printMessage('No member matches')
+}
+
+const MEMBER_EVENTS = 'member-join,member-leave,member-failed,member-update,member-reap'
+/** Moves the cursor to the upper left corner and clears the screen. */
+const CLEAR = '\u001b[H\u001b[J'
+
+/**
+ * Prints the members, and then every change until Ctrl-C: on a terminal the whole table
+ * again, otherwise one line for each change. The agent cannot filter events by member, so the
+ * members are read again after each event.
+ */
+async function watchMembers(options: MembersOptions, filter: MembersFilter): Promise<void> {
+  const signal = interruptSignal()
+  const isJson = formatOf(options) === 'json'
+  const redrawsTable = !isJson && process.stdout.isTTY === true
+  const printMembers = (members: readonly SerfMember[]) => {
+    if (isJson) return printJson(membersJson(members), 'compact')
+    const table = membersText(members, options.detailed === true)
+    print(redrawsTable ? `${CLEAR}${table}\n\nCtrl-C ends` : table)
+  }
+  await withRpc(options, async client => {
+    const events = await client.events(MEMBER_EVENTS, signal)
+    let members = await client.members(filter) // after the subscription, so that no change is missed
+    printMembers(members)
+    for await (const _event of events) {
+      const before = members
+      members = await client.members(filter)
+      if (redrawsTable) printMembers(members)
+      else for (const change of changesBetween(before, members)) printChange(change, isJson)
+    }
+  })
+}
+
+function printChange({ change, member }: MemberChange, isJson: boolean): void {
+  if (isJson) printJson({ change, member: printableMember(member) }, 'compact')
+  else print(changeLine({ change, member }, systemClock.wallMs()))
 }

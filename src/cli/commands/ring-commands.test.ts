@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import type { RpcEventRecord, SerfMember } from '../../serf/index.ts'
 import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
-import { changeLine, changesBetween } from './members-watch.ts'
+import { changeLine, changesBetween } from '../output/members-text.ts'
 import { eventText } from './monitor.ts'
-import { compareAcks, resultText } from './reachability.ts'
+import { compareAcks, resultLines } from './reachability.ts'
 import { tagsFrom } from '../options/tag-options.ts'
 import { UsageError } from '../output/usage-error.ts'
 
@@ -61,12 +61,12 @@ test('an event is printed as one line, whatever names it contains', () => {
 })
 
 test('`reachability` names members that do not answer, should not answer, or answer twice', () => {
-  expect(resultText(compareAcks(2, new Set(['a', 'b']), ['b', 'a']))).toBe(
+  expect(resultLines(compareAcks(2, new Set(['a', 'b']), ['b', 'a']))).toEqual([
     'Successfully contacted all live nodes',
-  )
+  ])
   const found = compareAcks(3, new Set(['a', 'b']), ['b', 'c', 'b'])
   expect([found.missing, found.surplus, found.doubled]).toEqual([['a'], ['c'], ['b']])
-  expect(resultText(found).split('\n').length).toBe(3)
+  expect(resultLines(found).length).toBe(3)
 })
 
 test('a tag needs a key and an equals sign, and its value can contain more equals signs', () => {

@@ -1,6 +1,8 @@
 import { VERSION } from '../../base/index.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
+import type { SerfCommand } from '../serf/console.ts'
+import { VERSION_TEXT } from '../serf/texts.ts'
 
 export const command: CommandSpec = {
   options: [],
@@ -11,4 +13,10 @@ export const command: CommandSpec = {
       printJson({ version: VERSION, protocol: { min: 2, max: 5, version: 5 } })
     else print(`muster ${VERSION}\nAgent Protocol: 5 (Understands back to: 2)`)
   },
+}
+
+/** Prints the version of the recorded Serf, because tools compare it. */
+export const serfCommand: SerfCommand = async (_args, console) => {
+  console.out(VERSION_TEXT)
+  return 0
 }

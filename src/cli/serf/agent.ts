@@ -43,7 +43,7 @@ const FLAGS: FlagSpec = {
 }
 
 /** Runs Muster's agent with Serf's options. Prints Serf's messages at the start. */
-export const agent: SerfCommand = async (args, console) => {
+export const serfCommand: SerfCommand = async (args, console) => {
   const parsed = parseFlags(FLAGS, args)
   if (!('flags' in parsed)) {
     if (parsed.failure !== undefined) console.err(`${parsed.failure}\n`)

@@ -3,21 +3,21 @@ import { isIPv4, isIPv6 } from 'node:net'
 import { rpcSocketOf } from '../../api/index.ts'
 import { formatAddress, messageOf } from '../../base/index.ts'
 import { connectRpc, type RpcClient, RpcUnreachableError } from '../../serf/index.ts'
-import { type Console, printError } from './console.ts'
+import type { Printer } from '../output/printer.ts'
+import { type Console, printError, printerOn } from './console.ts'
 import { defaultSocket } from '../options/standard-dirs.ts'
 
 interface RpcFlags {
   readonly 'rpc-addr'?: string
   readonly 'rpc-auth'?: string
-  readonly sendsKey?: boolean
 }
 
 export const DEFAULT_RPC_ADDRESS = '127.0.0.1:7373'
 const CONNECT_MS_MAX = 10_000
 const NO_LIMIT = 0
-const KEY_NOT_SENT =
-  "Error connecting to Serf agent: Muster's agent does not answer on its socket. The key was not sent to " +
-  `${DEFAULT_RPC_ADDRESS}, because any user can listen there. If that is your Serf agent, name it with -rpc-addr`
+const NOTHING_SENT =
+  "Error connecting to Serf agent: Muster's agent does not answer on its socket, or permission is denied. " +
+  `Nothing was sent to ${DEFAULT_RPC_ADDRESS}, because any user can listen there. If that is your agent, name it with -rpc-addr or SERF_RPC_ADDR`
 
 /**
  * Connects to the agent and calls `use`. If the connection fails, prints the error in Go's
@@ -28,7 +28,7 @@ export async function withAgent(
   console: Console,
   flags: RpcFlags,
   errorPrefix: string,
-  use: (client: RpcClient) => Promise<number>,
+  use: (client: RpcClient, printer: Printer) => Promise<number>,
 ): Promise<number> {
   const defaultAddress = console.env['SERF_RPC_ADDR'] || DEFAULT_RPC_ADDRESS
   const authKey = flags['rpc-auth'] ?? console.env['SERF_RPC_AUTH'] ?? ''
@@ -46,14 +46,14 @@ export async function withAgent(
     const hasAddress = flags['rpc-addr'] !== undefined || console.env['SERF_RPC_ADDR']
     const own = hasAddress ? undefined : await connectOwnAgent(console, { ...options, authKey: '' })
     const hasMuster = existsSync(console.env['MUSTER_CONFIG_FILE'] || '/etc/muster/muster.yaml')
-    if (!hasAddress && own === undefined && flags.sendsKey === true && hasMuster)
-      return printError(console, KEY_NOT_SENT)
+    // On a host of Muster the port is usually free. Its listener would get keys and payloads, and could forge answers.
+    if (!hasAddress && own === undefined && hasMuster) return printError(console, NOTHING_SENT)
     client = own ?? (await connectRpc({ ip: target.host || 'localhost', port: target.port }, options))
   } catch (failure) {
     return printError(console, `Error connecting to Serf agent: ${dialErrorText(failure, target)}`)
   }
   try {
-    return await runOrPrintError(console, errorPrefix, () => use(client))
+    return await runOrPrintError(console, errorPrefix, () => use(client, printerOn(console)))
   } finally {
     client.close()
   }

@@ -1,6 +1,9 @@
 import type { AgentConfig, ConfigInput } from '../../config/index.ts'
 import type { Clock } from '../../base/index.ts'
+import { invalidTagIn, tagsFrom } from '../options/tag-options.ts'
+import type { Printer } from '../output/printer.ts'
 import { type Flags, type FlagSpec, parseFlags } from './go-flags.ts'
+import { quote, trimSpace } from './go-text.ts'
 import { HELP, type SerfCommandName } from './texts.ts'
 
 /** The parts of the process that Serf's commands use. */
@@ -30,6 +33,16 @@ export interface AgentOutput {
 /** A command of Serf. Gets the arguments after its name, and returns the exit status. */
 export type SerfCommand = (args: readonly string[], console: Console) => Promise<number>
 
+/** Returns Serf's printer: everything goes to standard output, byte for byte. */
+export function printerOn(console: Console): Printer {
+  return {
+    data: (line, payload = new Uint8Array()) =>
+      console.out(Buffer.concat([Buffer.from(line), payload, Buffer.from('\n')])),
+    message: line => printLine(console, line),
+  }
+}
+
+/** Prints a line on standard output. */
 export function printLine(console: Console, line: string): void {
   console.out(`${line}\n`)
 }
@@ -40,6 +53,7 @@ export function printError(console: Console, line: string): 1 {
   return 1
 }
 
+/** Prints an error and the help of the command on standard output. @returns 1, the exit status */
 export function printErrorAndHelp(console: Console, name: SerfCommandName, error: string): 1 {
   console.out(`${error}\n\n${HELP[name]}`)
   return 1
@@ -63,3 +77,29 @@ export function parseOptions<S extends FlagSpec>(
 }
 
 const RPC_FLAGS = { 'rpc-addr': 'text', 'rpc-auth': 'text' } as const
+
+/** Parses `key=value` arguments. If one is invalid, prints an error and returns undefined. */
+export function parseTags(
+  console: Console,
+  texts: readonly string[],
+): Record<string, string> | undefined {
+  const invalid = invalidTagIn(texts)
+  if (invalid === undefined) return tagsFrom(texts)
+  printLine(console, `Error: Invalid tag: '${invalid}'`)
+  return undefined
+}
+
+/**
+ * Prints an agent's answer. Like Serf, checks `format` only when the agent has answered.
+ * @returns the exit status
+ */
+export function printFormatted(
+  console: Console,
+  format: string,
+  formatters: { readonly json: () => string; readonly text: () => string },
+): number {
+  if (format !== 'json' && format !== 'text')
+    return printError(console, `Encoding error: Invalid output format ${quote(format)}`)
+  printLine(console, format === 'json' ? formatters.json() : trimSpace(formatters.text()))
+  return 0
+}

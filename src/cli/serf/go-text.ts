@@ -1,5 +1,6 @@
 /** Formats values as Go does, because Serf is written in Go. */
 import { type Decoded, Float64, Raw, textFromBytes } from '../../codec/index.ts'
+import { sortedEntries } from '../output/sorted.ts'
 
 /** Quotes text like Go's `strconv.Quote`. */
 export function quote(text: string | Uint8Array): string {
@@ -66,15 +67,6 @@ function jsonEscape(char: string): string {
 
 /** The characters that Go escapes in JSON. Go does not escape U+007F to U+009F. */
 const JSON_SPECIAL = /["\\<>&\u2028\u2029]|(?![\x7f-\x9f])\p{Cc}/gu
-
-/** Returns the entries, sorted by the bytes of their keys, as Go sorts maps. */
-export function sortedEntries<T>(record: Readonly<Record<string, T>>): [string, T][] {
-  return Object.entries(record).sort(([a], [b]) => Buffer.compare(Buffer.from(a), Buffer.from(b)))
-}
-
-export function sortedRecord<T>(record: Readonly<Record<string, T>>): Record<string, T> {
-  return Object.fromEntries(sortedEntries(record))
-}
 
 /**
  * Formats a table as Serf does. Splits each line at `|` and trims the cells. Puts two spaces

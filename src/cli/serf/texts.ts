@@ -355,3 +355,6 @@ Options:
 
   version: '\n', // Serf has no help for this command
 } as const
+
+export const TOO_MANY_ARGUMENTS =
+  'Too many command line arguments. Only a name and payload must be specified.'

@@ -1,23 +1,29 @@
-import type { Console, SerfCommand } from './console.ts'
-import { GENERAL_HELP, HELP, MISPLACED_FLAGS_ERROR, type SerfCommandName } from './texts.ts'
+/**
+ * `muster serf`: Serf's command line, with Go's rules for flags and Serf's output byte for byte. A command
+ * that Muster has, too, exports both forms from its file, `command` and `serfCommand`.
+ */
+import { systemClock } from '../../base/index.ts'
+import { exitOnOutputError } from '../output/output.ts'
+import type { Console, SerfCommand } from '../serf/console.ts'
+import { GENERAL_HELP, HELP, MISPLACED_FLAGS_ERROR, type SerfCommandName } from '../serf/texts.ts'
 
 /** Each function loads the code of one command when it is called. */
-const COMMANDS: Readonly<Record<SerfCommandName, () => Promise<SerfCommand>>> = {
-  agent: async () => (await import('./agent.ts')).agent,
-  event: async () => (await import('./event.ts')).event,
-  'force-leave': async () => (await import('./force-leave.ts')).forceLeave,
-  info: async () => (await import('./info.ts')).info,
-  join: async () => (await import('./join.ts')).join,
-  keygen: async () => (await import('./keygen.ts')).keygen,
-  keys: async () => (await import('./keys.ts')).keys,
-  leave: async () => (await import('./leave.ts')).leave,
-  members: async () => (await import('./members.ts')).members,
-  monitor: async () => (await import('./monitor.ts')).monitor,
-  query: async () => (await import('./query.ts')).query,
-  reachability: async () => (await import('./reachability.ts')).reachability,
-  rtt: async () => (await import('./rtt.ts')).rtt,
-  tags: async () => (await import('./tags.ts')).tags,
-  version: async () => (await import('./version.ts')).version,
+const COMMANDS: Readonly<Record<SerfCommandName, () => Promise<{ serfCommand: SerfCommand }>>> = {
+  agent: () => import('../serf/agent.ts'),
+  event: () => import('./event.ts'),
+  'force-leave': () => import('./force-leave.ts'),
+  info: () => import('./info.ts'),
+  join: () => import('./join.ts'),
+  keygen: () => import('./keygen.ts'),
+  keys: () => import('./keys.ts'),
+  leave: () => import('./leave.ts'),
+  members: () => import('./members.ts'),
+  monitor: () => import('./monitor.ts'),
+  query: () => import('./query.ts'),
+  reachability: () => import('./reachability.ts'),
+  rtt: () => import('./rtt.ts'),
+  tags: () => import('./tags.ts'),
+  version: () => import('./version.ts'),
 }
 
 /** The exit status for an unknown command. */
@@ -26,7 +32,7 @@ const UNKNOWN_COMMAND = 127
 /** Runs a command of Serf. Its output and exit status are the same as in Serf. */
 export async function runSerf(args: readonly string[], console: Console): Promise<number> {
   if (args.some(text => text === '-v' || text === '--version'))
-    return (await COMMANDS.version())([], console)
+    return (await COMMANDS.version()).serfCommand([], console)
   const { name, isHelp, hasMisplacedFlags, rest } = parseCommandLine(args)
   if (name === undefined || !isCommand(name)) {
     console.err(GENERAL_HELP)
@@ -36,9 +42,27 @@ export async function runSerf(args: readonly string[], console: Console): Promis
     console.err(HELP[name])
     return 0
   }
-  if (!hasMisplacedFlags) return (await COMMANDS[name]())(rest, console)
+  if (!hasMisplacedFlags) return (await COMMANDS[name]()).serfCommand(rest, console)
   console.err(`${MISPLACED_FLAGS_ERROR}${HELP[name]}`)
   return 1
+}
+
+/** Gives Serf's commands the streams, the environment and the signals of this process. */
+export function processConsole(): Console {
+  exitOnOutputError()
+  return {
+    out: text => void process.stdout.write(text),
+    err: text => void process.stderr.write(text),
+    env: process.env,
+    clock: systemClock,
+    runAgent: async (input, output) => (await import('./agent.ts')).runAgent(input, output),
+    // Handles only Ctrl-C. SIGTERM ends the command at once, as in Serf.
+    interruptSignal() {
+      const controller = new AbortController()
+      process.once('SIGINT', () => controller.abort())
+      return controller.signal
+    },
+  }
 }
 
 interface CommandLine {

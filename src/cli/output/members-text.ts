@@ -1,0 +1,94 @@
+import { formatAddress } from '../../base/index.ts'
+import type { SerfMember } from '../../serf/index.ts'
+import { usesColour } from './output.ts'
+import { sortedRecord } from './sorted.ts'
+import { formatTable, printable } from './table.ts'
+
+/** Formats members like `serf members`, but sorted by name. */
+export function membersText(members: readonly SerfMember[], isDetailed: boolean): string {
+  const rows = [...members].sort(byName).map(member => {
+    const row = memberCells(member, isDetailed)
+    // A member that fails often (`flaps`) stays `failed` for a while after its return.
+    const held = member.isHeld === true ? ', held back' : ''
+    return isDetailed && member.flaps !== undefined ? [...row, `Flaps: ${member.flaps}${held}`] : row
+  })
+  return formatTable(rows, usesColour() ? paintStatus : undefined).trim()
+}
+
+/** Returns the row of a member in Serf's table. */
+export function memberCells(member: SerfMember, isDetailed: boolean): string[] {
+  const row = [member.name, formatAddress(member), member.status, tagsText(member.tags)]
+  const range = `[${member.delegateMin}, ${member.delegateMax}]`
+  return isDetailed
+    ? [...row, `Protocol Version: ${member.delegateCur}`, `Available Protocol Range: ${range}`]
+    : row
+}
+
+/** Serf prints tags in the random order of a map of Go. Sorted tags are one of these orders. */
+function tagsText(tags: Readonly<Record<string, string>>): string {
+  return Object.entries(tags)
+    .map(([key, value]) => `${key}=${value}`)
+    .sort()
+    .join(',')
+}
+
+const STATUS_COLUMN = 2
+/** ANSI codes of green, yellow, faint and red. */
+const COLOURS: Readonly<Record<string, number>> = { alive: 32, leaving: 33, left: 2, failed: 31 }
+
+function paintStatus(cell: string, column: number): string {
+  const colour = column === STATUS_COLUMN ? COLOURS[cell.trim()] : undefined
+  return colour === undefined ? cell : `\u001b[${colour}m${cell}\u001b[0m`
+}
+
+/** Returns the members in the form of Serf's JSON, which has null instead of an empty list. */
+export function membersJson(members: readonly SerfMember[]): object {
+  return { members: members.length === 0 ? null : [...members].sort(byName).map(printableMember) }
+}
+
+/** Returns a member in the form of Serf's JSON, without control characters in the name. */
+export function printableMember(member: SerfMember): object {
+  return { ...memberJson(member), name: printable(member.name) }
+}
+
+function byName(a: SerfMember, b: SerfMember): number {
+  return a.name < b.name ? -1 : 1
+}
+
+/** Returns a member in the form of Serf's JSON. The keys are in Serf's order. */
+export function memberJson(member: SerfMember) {
+  const { name, port, status } = member
+  const protocol = { max: member.delegateMax, min: member.delegateMin, version: member.delegateCur }
+  return { name, addr: formatAddress(member), port, tags: sortedRecord(member.tags), status, protocol }
+}
+
+/** A line of `muster members --watch`. */
+export interface MemberChange {
+  readonly change: 'joined' | 'updated' | 'gone' | SerfMember['status']
+  readonly member: SerfMember
+}
+
+/** Finds members that are new or gone, or whose status, address or tags have changed. */
+export function changesBetween(before: readonly SerfMember[], after: readonly SerfMember[]) {
+  const previous = new Map(before.map(member => [member.name, member]))
+  const names = new Set(after.map(({ name }) => name))
+  const changes: MemberChange[] = []
+  for (const member of after) {
+    const old = previous.get(member.name)
+    if (old === undefined) changes.push({ change: 'joined', member })
+    else if (old.status !== member.status) changes.push({ change: member.status, member })
+    else if (addressAndTags(old) !== addressAndTags(member)) changes.push({ change: 'updated', member })
+  }
+  for (const member of before) if (!names.has(member.name)) changes.push({ change: 'gone', member })
+  return changes
+}
+
+function addressAndTags(member: SerfMember): string {
+  return `${formatAddress(member)}  ${tagsText(member.tags)}`
+}
+
+/** Formats a change: `2026-11-21T09:34:47Z  n2  failed  10.0.0.2:7946  role=db`. */
+export function changeLine({ change, member }: MemberChange, wallMs: number): string {
+  const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`
+  return printable(`${time}  ${member.name}  ${change}  ${addressAndTags(member)}`).trimEnd()
+}
