@@ -20,6 +20,11 @@ function flagsOf(name: string): string[] {
     .flatMap(({ short, long }) => [short, long?.replace('--', '-')].filter(flag => flag !== undefined))
 }
 
+test('docs/commands.md has the groups of muster --help, in their order', () => {
+  const groups = new Set(commands.map(command => `## ${command.helpGroup().replace(':', '')}`))
+  expect(lines.filter(line => line.startsWith('## '))).toEqual([...groups])
+})
+
 test('docs/commands.md describes every command and every flag', () => {
   const missing = commands.flatMap(command => {
     const name = command.name()
