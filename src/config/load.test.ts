@@ -35,6 +35,14 @@ test('an empty configuration is valid and has the documented defaults', () => {
   expect(config.balancer).toBeUndefined()
 })
 
+test("an open quote in a container's command is an error with its place", () => {
+  const service = (line: string) => () => load(`services:\n  web:\n    image: shop\n    ${line}\n`)
+  expect(messageFor(service('command: sh -c "echo a b'))).toContain(
+    'muster.yaml:4:14: services.web.command: has a quote that is not closed',
+  )
+  expect(messageFor(service("release: echo it's"))).toContain('muster.yaml:4:14: services.web.release')
+})
+
 test('the error for an unknown key has its place, the most similar key and all allowed keys', () => {
   const message = messageFor(() =>
     load(

@@ -79,6 +79,13 @@ command=python %(here)s/mail.py $x
   })
 })
 
+test('the .env of a Procfile is read like an env_file', () => {
+  const env = () => 'PORT=5000 # web\nexport SECRET=a#b\n'
+  expect(servicesIn(yamlFor('/srv/app/Procfile', 'web: node app.js\n', undefined, env))).toEqual({
+    web: { command: 'node app.js', cwd: '/srv/app', env: { SECRET: 'a#b' }, port: 5000, pool: 'web' },
+  })
+})
+
 test('a program that Muster cannot run is refused, and the sentence names the line', () => {
   const refusal = (path: string, text: string) => () => importFile({ path, text }, NO_FILES)
   const unit = (line: string) => `[Service]\nExecStart=/bin/a\n${line}\n`

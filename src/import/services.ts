@@ -1,6 +1,6 @@
 /** Systemd units, programs of supervisord, and Procfiles as services of Muster. */
 import { basename, dirname, resolve } from 'node:path'
-import { groupBy } from '../base/index.ts'
+import { groupBy, parseEnvFile } from '../base/index.ts'
 import { ImportError, type Imported, type ReadFile, type Service, type SourceFile } from './imported.ts'
 
 /** A line `key=value`. */
@@ -48,7 +48,7 @@ export function importUnit(file: SourceFile, readFile: ReadFile): Imported {
     const text = readFile(value.replace(/^-/, ''))
     if (text === undefined && !value.startsWith('-'))
       throw new ImportError(`${where}: cannot read ${value}`)
-    return variablesIn(text ?? '', '\n')
+    return variablesIn(text ?? '', '\n') // unlike in `.env`, a `#` after a value is no comment
   })
   const service = serviceOf(entries, {
     separator: ' ',
@@ -89,7 +89,7 @@ export function importSupervisord(file: SourceFile): Imported {
 /** Takes over a Procfile, and `.env` beside it. Its process `web` gets requests. */
 export function importProcfile({ path, text }: SourceFile, readFile: ReadFile): Imported {
   const cwd = resolve(dirname(path))
-  const env = variablesIn(readFile(`${cwd}/.env`) ?? '', '\n')
+  const env = parseEnvFile(readFile(`${cwd}/.env`) ?? '')
   const services = new Map<string, Service>()
   for (const [, name = '', line = ''] of text.matchAll(/^([\w-]+):[ \t]*(.+)$/gm)) {
     const needsShell = /[;&|]|^(cd|export|source|\.|\w+=\S*) /.test(line) // Muster runs `exec LINE`
@@ -175,7 +175,7 @@ function forShell(command: string): string {
   )
 }
 
-/** Reads `NAME=value NAME="a value" "NAME=a value"`. */
+/** Reads variables as systemd and supervisord write them: `NAME=value NAME="a value" "NAME=a value"`. */
 function variablesIn(text: string, separator: ' ' | ',' | '\n'): Variables {
   const plain = text.replace(/^\s*[#;].*$/gm, '').replace(/(^|\s)(["'])(\w+)=/g, '$1$3=$2')
   const pattern = new RegExp(`(\\w+)=(?:"((?:\\\\.|[^"\\\\])*)"|'([^']*)'|([^${separator}]*))`, 'g')

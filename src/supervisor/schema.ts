@@ -15,6 +15,7 @@ import {
 } from '../base/schema.ts'
 
 import { containerKeys, pairs } from './container-schema.ts'
+import { hasClosedQuotes } from './words.ts'
 
 export const SIGNALS = [
   'SIGTERM',
@@ -210,6 +211,9 @@ export const service = settings({
       if (given[key as keyof typeof given] !== undefined) report([key], 'needs an "image"')
     if (user !== undefined && !/^[A-Za-z_][^:]*$/.test(user)) report(['user'], 'is not a user name')
   } else {
+    for (const key of ['command', 'release'] as const)
+      if (!hasClosedQuotes(given[key] ?? []))
+        report([key], 'has a quote that is not closed, or ends with a backslash')
     if (port === 'auto')
       report(
         ['port'],

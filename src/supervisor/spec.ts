@@ -153,19 +153,6 @@ export function variablesOf({ envFiles = [], env }: ServiceSpec): Record<string,
   return Object.assign({}, ...envFiles.map(file => file.variables), env) as Record<string, string>
 }
 
-/** Splits a command line of a Compose file. Quotes join words, and a backslash quotes the next character. */
-export function wordsOf(command: string | readonly string[]): readonly string[] {
-  if (typeof command !== 'string') return command
-  const words = command.match(/(?:"(?:\\[^]|[^"\\])*"|'[^']*'|\\[^]|[^\s"'\\])+/g) ?? []
-  const unquote = (word: string) =>
-    word.replace(
-      /"((?:\\[^]|[^"\\])*)"|'([^']*)'|\\([^])/g,
-      (_, double?: string, single?: string, character?: string) =>
-        double?.replace(/\\(["\\$`])/g, '$1') ?? single ?? character ?? '',
-    )
-  return words.map(unquote)
-}
-
 export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [string, ...string[]] {
   if (typeof command !== 'string') return command as [string, ...string[]]
   const line = command.trim()

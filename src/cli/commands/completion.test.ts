@@ -49,9 +49,9 @@ test('the shell also completes the options and scenarios of demo and prove', () 
 test('zsh gets a function that completes all commands, with descriptions', () => {
   const script = completionScript('zsh', program())
   expect(script).toMatch(/^#compdef muster\n/)
-  expect(script).toContain("'members:list the ring'\\''s members'")
+  expect(script).toContain(`'members:list the ring'"'"'s members'`)
   expect(script).toContain(
-    "members) flags=('-o:text or json' '--output:text or json' '--watch:stay' '--help:print help')",
+    "members) flags=('-o:text or json' '--output:text or json' --watch:stay '--help:print help')",
   )
 })
 

@@ -1,4 +1,5 @@
 import type { Command } from 'commander'
+import { quote } from 'shlex'
 import { toChoice } from '../options/to-choice.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import { print } from '../output/output.ts'
@@ -57,13 +58,13 @@ function infoOf(command: Command): CommandInfo {
 function bashScript(name: string, commands: readonly CommandInfo[]): string {
   const cases = commands.map(command => {
     const flags = [...command.options.flatMap(option => option.flags), '--help'].join(' ')
-    return `    ${command.name}) flags=${quoted(flags)} values=${quoted(command.choices.join(' '))} ;;`
+    return `    ${command.name}) flags=${quote(flags)} values=${quote(command.choices.join(' '))} ;;`
   })
   return `# ${name} completion bash: source it, or put it into /etc/bash_completion.d/${name}
 _${name}() {
   local word=\${COMP_WORDS[COMP_CWORD]} flags= values=
   if [ "$COMP_CWORD" -eq 1 ]; then
-    values=${quoted(commands.map(command => command.name).join(' '))}
+    values=${quote(commands.map(command => command.name).join(' '))}
   else case \${COMP_WORDS[1]} in
 ${cases.join('\n')}
   esac; fi
@@ -76,7 +77,7 @@ complete -o default -F _${name} ${name}
 
 function zshScript(name: string, commands: readonly CommandInfo[]): string {
   const withDescription = (text: string, description: string) =>
-    quoted(`${text.replaceAll(':', '\\:')}:${description}`)
+    quote(`${text.replaceAll(':', '\\:')}:${description}`)
   const cases = commands.map(command => {
     const options = command.options.flatMap(({ flags, description }) =>
       flags.map(flag => withDescription(flag, description)),
@@ -121,11 +122,6 @@ function fishScript(name: string, commands: readonly CommandInfo[]): string {
     ]
   })
   return `# ${name} completion fish: put it into ~/.config/fish/completions/${name}.fish\n${lines.join('\n')}\n`
-}
-
-/** Quotes text for bash and zsh. */
-function quoted(text: string): string {
-  return `'${text.replaceAll("'", `'\\''`)}'`
 }
 
 function fishQuoted(text: string): string {

@@ -1,3 +1,4 @@
+import { quote } from 'shlex'
 import { DEFAULTS, GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
 
@@ -56,9 +57,4 @@ function joinCommand(
 /** Removes the port of gossip, which is the default. */
 function withoutPort(peer: string): string {
   return peer.endsWith(`:${GOSSIP_PORT}`) ? peer.slice(0, -`:${GOSSIP_PORT}`.length) : peer
-}
-
-/** Quotes a word for the shell, if it needs that. */
-function quote(word: string): string {
-  return /^[\w./:=+-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`
 }

@@ -45,6 +45,9 @@ test('a command line is split into words as a shell does, without a shell', () =
   expect(optionsFor({ command })).toMatchObject({
     Cmd: ['sh', '-c', 'echo "$HOME"', "it's", 'a "b" cd'],
   })
+  expect(optionsFor({ command: String.raw`sh -c "echo \$HOME \\$A \n" '\$B'` })).toMatchObject({
+    Cmd: ['sh', '-c', String.raw`echo $HOME \$A \n`, String.raw`\$B`],
+  })
   expect(optionsFor({})).not.toHaveProperty('Cmd')
 })
 

@@ -1,4 +1,5 @@
-import { type ServiceSpec, variablesOf, wordsOf } from '../../spec.ts'
+import { type ServiceSpec, variablesOf } from '../../spec.ts'
+import { wordsOf } from '../../words.ts'
 
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
 
