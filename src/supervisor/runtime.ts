@@ -1,6 +1,12 @@
 import type { ServiceReason } from './reason.ts'
-import type { ServiceSpec } from './spec.ts'
+import type { Owner, ServiceSpec } from './spec.ts'
 import type { ManagedService } from './steps.ts'
+import type { Deps } from '../base/index.ts'
+
+export interface RuntimeDeps extends Deps {
+  /** The runtime writes this into the service's record, for the next agent. */
+  readonly owner: Owner
+}
 
 /** One run of a service: a process or a container. */
 export interface Instance {

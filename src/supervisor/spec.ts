@@ -4,10 +4,10 @@ import type { ProbeTarget } from '../base/index.ts'
 import type { ServiceSettings } from './schema.ts'
 
 /**
- * The part of Muster that a service belongs to. The balancer has only one service: HAProxy.
+ * The part of Muster that a service belongs to: `configuration` for the services of `muster.yaml`, or
+ * the name of a component, such as `balancer`. Only the services of `configuration` are drained.
  */
-export type Owner = (typeof OWNERS)[number]
-export const OWNERS = ['configuration', 'balancer'] as const
+export type Owner = string
 
 /** A service to run: its settings, and options that are not in `muster.yaml`. */
 export type ServiceSpec = Omit<ServiceSettings, 'port' | 'replicas'> & {

@@ -635,6 +635,31 @@ test('HAProxy keeps running until the balancer of the next agent adopts or stops
   await gone(pid as number)
 })
 
+test('the next agent leaves a service to the owner in its record, whatever the name is', async () => {
+  const first = await supervise()
+  await first.setServices('address', [makeServiceSpec('keepalived', ['sleep', '60'])])
+  const { pid } = await reached(first, ({ state }) => state === 'ready')
+  await first.detach()
+  const second = await supervise()
+  await second.setServices('balancer', [])
+  expect(second.services()).toEqual([])
+  await second.setServices('address', [])
+  await gone(pid as number)
+})
+
+test('a damaged record of HAProxy does not make it an unwanted service of the configuration', async () => {
+  const haproxy = makeServiceSpec('haproxy', ['sleep', '60'], { keepWhenChanged: true })
+  const first = await supervise()
+  await first.setServices('balancer', [haproxy])
+  const { pid } = await reached(first, ({ state }) => state === 'ready')
+  await first.detach()
+  writeFileSync(join(stateDir(), 'haproxy.json'), '{"version":1,')
+  const second = await supervise()
+  expect(second.services()).toEqual([])
+  await second.setServices('balancer', [haproxy])
+  expect(second.services()).toMatchObject([{ pid, owner: 'balancer', adopted: true }])
+})
+
 test('HAProxy keeps its pid and its lock when it reloads, and the next agent adopts it', {
   tags: 'system',
 }, async () => {

@@ -12,9 +12,8 @@ import {
 } from '../../base/index.ts'
 import { Engine, pullImage } from '../../docker/index.ts'
 import { AlreadySupervisedError, StateDirError } from '../errors.ts'
-import type { Runtime, RuntimeEvents } from '../runtime.ts'
+import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import {
-  OWNERS,
   type Owner,
   placeholderSpec,
   RELEASE_SUFFIX,
@@ -32,7 +31,7 @@ import {
   readLogs,
   serviceOf,
 } from '../../logs/index.ts'
-import { pathsOf, ProcessRuntime, recordedKeys } from './process/process-runtime.ts'
+import { pathsOf, ProcessRuntime, recordedOwners } from './process/process-runtime.ts'
 import { isContainerRunning } from './process/record.ts'
 import { ReleaseRun } from './release-run.ts'
 import { type Drainer, Service, type ServiceStatus } from './service.ts'
@@ -175,7 +174,7 @@ export class Supervisor implements AsyncDisposable {
       for (const service of this.#named(name)) service.spec = { ...service.spec, stop }
     this.#stoppedOwners.delete(owner)
     // The first call also adopts the unwanted services of an earlier agent, to stop them.
-    const keys = isFirstCall ? recordedKeys(this.#config.stateDir, owner) : []
+    const keys = isFirstCall ? this.#recordedKeysOf(owner, services) : []
     const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))
     for (const name of keys.filter(key => key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
       this.#addRelease(services.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')
@@ -256,7 +255,7 @@ export class Supervisor implements AsyncDisposable {
    */
   async stopServices(options: StopOptions = {}): Promise<void> {
     const { owner, drainer, turnMs = 0, keepAdopted = false, timeoutMs } = options
-    const owners = owner === undefined ? OWNERS : [owner]
+    const owners = owner === undefined ? [...this.#wanted.keys()] : [owner]
     for (const stopped of owners) this.#stoppedOwners.add(stopped)
     const owned = [...this.#services.values()].filter(service => owners.includes(service.owner))
     await Promise.allSettled(owned.map(({ adopting }) => adopting))
@@ -318,6 +317,14 @@ export class Supervisor implements AsyncDisposable {
     return [...this.#services.values()].filter(({ spec }) => spec.name === name)
   }
 
+  /** A damaged record names no owner. It belongs to the owner that wants a service of its name. */
+  #recordedKeysOf(owner: Owner, wanted: readonly ServiceSpec[]): string[] {
+    const isWanted = (key: string) => wanted.some(({ name }) => name === serviceOf(key))
+    return [...recordedOwners(this.#config.stateDir)]
+      .filter(([key, recorded]) => (recorded === undefined ? isWanted(key) : recorded === owner))
+      .map(([key]) => key)
+  }
+
   /** @param specs by the keys of the new services */
   async #add(
     specs: ReadonlyMap<string, ServiceSpec>,
@@ -365,7 +372,7 @@ export class Supervisor implements AsyncDisposable {
   #make(key: string, spec: ServiceSpec, owner: Owner, hasNewConfig: boolean): Service {
     const { name } = spec
     const log = this.#deps.log.child({ service: name })
-    const deps = { ...this.#deps, log }
+    const deps = { ...this.#deps, log, owner }
     return new Service(key, spec, owner, hasNewConfig, {
       ...deps,
       createRuntime: events => {
@@ -383,7 +390,11 @@ export class Supervisor implements AsyncDisposable {
 
   #addRelease(service: ServiceSpec, how: 'start' | 'adopt'): ReleaseRun {
     const spec = releaseSpecOf(service)
-    const deps = { ...this.#deps, log: this.#deps.log.child({ service: spec.name }) }
+    const deps = {
+      ...this.#deps,
+      log: this.#deps.log.child({ service: spec.name }),
+      owner: 'configuration',
+    }
     const run = new ReleaseRun(spec, how, {
       ...deps,
       createRuntime: events => this.#runtimeFor(spec.name, spec, how === 'start', deps, events),
@@ -401,7 +412,7 @@ export class Supervisor implements AsyncDisposable {
     key: string,
     spec: ServiceSpec,
     isWanted: boolean,
-    deps: Deps,
+    deps: RuntimeDeps,
     events: RuntimeEvents,
   ): Runtime {
     const paths = this.#pathsOf(key)
@@ -436,7 +447,7 @@ export class Supervisor implements AsyncDisposable {
     const owned = [...this.#services.values()].filter(
       service => service.owner === owner && !service.isBusy,
     )
-    const canStopSafely = owner === 'balancer' || this.#drainer !== undefined // HAProxy needs no drain
+    const canStopSafely = owner !== 'configuration' || this.#drainer !== undefined
     return nextSteps(this.#wanted.get(owner) ?? [], owned, canStopSafely)
   }
 

@@ -69,10 +69,11 @@ function agentFor(
     ended: (reason: ServiceReason) => void reasons.push(reason),
     output: (line: string) => void lines.push(line),
   }
+  const owner = 'configuration'
   const runtime =
     spec.image === undefined
-      ? new ProcessRuntime(spec, paths, deps, events)
-      : new ContainerRuntime('web', spec, paths, new Engine(socket), { ...deps, clock }, events)
+      ? new ProcessRuntime(spec, paths, { ...deps, owner }, events)
+      : new ContainerRuntime('web', spec, paths, new Engine(socket), { ...deps, clock, owner }, events)
   runtimes.push(runtime)
   return { runtime, lines, reasons }
 }

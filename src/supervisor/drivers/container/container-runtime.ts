@@ -19,7 +19,14 @@ import {
 } from '../../../docker/index.ts'
 import { LaunchError } from '../../errors.ts'
 import type { ServiceReason } from '../../reason.ts'
-import type { FoundInstance, Instance, RecordedState, Runtime, RuntimeEvents } from '../../runtime.ts'
+import type {
+  FoundInstance,
+  Instance,
+  RecordedState,
+  Runtime,
+  RuntimeDeps,
+  RuntimeEvents,
+} from '../../runtime.ts'
 import type { ServiceSpec } from '../../spec.ts'
 import type { ServicePaths } from '../process/launch.ts'
 import { LogTail } from '../../../logs/index.ts'
@@ -79,7 +86,7 @@ export class ContainerRuntime implements Runtime {
     spec: ServiceSpec,
     paths: ServicePaths,
     engine: Engine,
-    deps: Deps,
+    deps: RuntimeDeps,
     events: RuntimeEvents,
   ) {
     this.#key = key

@@ -18,13 +18,20 @@ import {
 } from '../../../base/index.ts'
 import { StateDirError } from '../../errors.ts'
 import type { ServiceReason } from '../../reason.ts'
-import type { FoundInstance, Instance, RecordedState, Runtime, RuntimeEvents } from '../../runtime.ts'
+import type {
+  FoundInstance,
+  Instance,
+  RecordedState,
+  Runtime,
+  RuntimeDeps,
+  RuntimeEvents,
+} from '../../runtime.ts'
 import type { Owner, ServiceSpec } from '../../spec.ts'
 import { DeathWatch } from './death-watch.ts'
 import { runFinish } from './finish.ts'
 import { launch, type ServicePaths, stdoutPath } from './launch.ts'
 import { LogTail } from '../../../logs/index.ts'
-import { outdatedSpecOf, type ProcessRecord, RecordFile, recordOf } from './record.ts'
+import { outdatedSpecOf, type ProcessRecord, readRecord, RecordFile, recordOf } from './record.ts'
 
 /** FIFOs get the same limit as the unix sockets, which are in the same directory. */
 const PATH_BYTES_MAX = 96
@@ -55,7 +62,7 @@ export class ProcessRuntime implements Runtime {
   #mayHaveLeftovers = false
   #isReleased = false
 
-  constructor(spec: ServiceSpec, paths: ServicePaths, deps: Deps, events: RuntimeEvents) {
+  constructor(spec: ServiceSpec, paths: ServicePaths, deps: RuntimeDeps, events: RuntimeEvents) {
     this.#spec = spec
     this.#paths = paths
     this.#deps = deps
@@ -244,16 +251,20 @@ export class ProcessRuntime implements Runtime {
   }
 }
 
-/** Returns the keys of an owner's services that have a record. They may have ended. */
-export function recordedKeys(stateDir: string, owner: Owner): string[] {
+/**
+ * Maps the key of each service that has a record to its owner. The services may have ended.
+ * The owner is undefined if the record is damaged.
+ */
+export function recordedOwners(stateDir: string): Map<string, Owner | undefined> {
   const files = readdirSync(stateDir)
-  // A killed agent may have started a container, but not saved its record.
-  const keys = ['.json', ENGINE_TIME].flatMap(suffix =>
-    files.filter(file => file.endsWith(suffix)).map(file => file.slice(0, -suffix.length)),
+  const keysWith = (suffix: string) =>
+    files.filter(file => file.endsWith(suffix)).map(file => file.slice(0, -suffix.length))
+  const owners = new Map(
+    keysWith('.json').map(key => [key, readRecord(join(stateDir, `${key}.json`))?.owner]),
   )
-  const names = [...new Set(keys)]
-  // Only the balancer's service has the name haproxy.
-  return names.filter(name => (owner === 'balancer' ? name === 'haproxy' : name !== 'haproxy'))
+  // A killed agent may have started a container, but not saved its record.
+  for (const key of keysWith(ENGINE_TIME)) owners.set(key, owners.get(key) ?? 'configuration')
+  return owners
 }
 
 /** @throws StateDirError if a path is too long */

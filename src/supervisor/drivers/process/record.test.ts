@@ -43,7 +43,7 @@ test('a record that cannot be written is written again when the disk has room', 
   mkdirSync(obstacle) // so that writing fails, as on a full disk
   const clock = new VirtualClock()
   const warn = vi.fn()
-  const file = new RecordFile(path, { clock, log: { ...silentLog, warn } })
+  const file = new RecordFile(path, { clock, log: { ...silentLog, warn }, owner: 'configuration' })
   file.save(record as ProcessRecord)
   await vi.waitFor(() => expect(warn).toHaveBeenCalled())
   rmSync(obstacle, { recursive: true })

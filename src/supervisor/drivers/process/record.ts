@@ -2,7 +2,6 @@ import { readFileSync, rmSync } from 'node:fs'
 import { constants } from 'node:os'
 import {
   type Clock,
-  type Deps,
   hasCode,
   isAlive,
   type Log,
@@ -14,14 +13,18 @@ import {
 import {
   endpointOf,
   hashOf,
+  type Owner,
   placeholderSpec,
   type ServiceEndpoint,
   type ServiceSpec,
 } from '../../spec.ts'
+import type { RuntimeDeps } from '../../runtime.ts'
 
 /** Describes a process to the next agent, which can be another version of Muster. */
 export interface ProcessRecord extends ProcessIdentity {
   readonly version: 1
+  /** `RecordFile` adds this. */
+  readonly owner?: Owner | undefined
   readonly specHash: string
   readonly ready: boolean
   /** How to stop the process if its service is no longer configured. */
@@ -44,13 +47,15 @@ const RETRY_MS = 5_000
 
 export class RecordFile {
   readonly #path: string
+  readonly #owner: Owner
   readonly #clock: Clock
   readonly #log: Log
   #saving: Promise<void> = Promise.resolve()
   #latest: ProcessRecord | undefined
   #retry: Timer | undefined
 
-  constructor(path: string, { clock, log }: Pick<Deps, 'clock' | 'log'>) {
+  constructor(path: string, { clock, log, owner }: Omit<RuntimeDeps, 'random'>) {
+    this.#owner = owner
     this.#path = path
     this.#clock = clock
     this.#log = log
@@ -93,7 +98,7 @@ export class RecordFile {
     this.#retry = undefined
     try {
       if (record === undefined) rmSync(this.#path, { force: true })
-      else await writeFileAtomic(this.#path, JSON.stringify(record))
+      else await writeFileAtomic(this.#path, JSON.stringify({ ...record, owner: this.#owner }))
     } catch (failure) {
       const fields = { path: this.#path, error: messageOf(failure) }
       if (!isRetry) this.#log.warn(fields, 'cannot write the record of a service; trying again')
@@ -106,9 +111,14 @@ export class RecordFile {
 
 /** Returns whether the recorded instance is a container. Undefined: it has ended, or there is no record. */
 export function isContainerRunning(path: string): boolean | undefined {
+  const record = readRecord(path)
+  return record !== undefined && isAlive(record) ? record.isContainer === true : undefined
+}
+
+/** @returns undefined if there is no valid record */
+export function readRecord(path: string): ProcessRecord | undefined {
   try {
-    const record = parseRecord(readFileSync(path, 'utf8'))
-    return record !== undefined && isAlive(record) ? record.isContainer === true : undefined
+    return parseRecord(readFileSync(path, 'utf8'))
   } catch {
     return undefined
   }
@@ -152,7 +162,7 @@ export function parseRecord(text: string): ProcessRecord | undefined {
   }
   const record = (value ?? {}) as Record<keyof ProcessRecord, unknown>
   const { version, pid, startTime, bootId, specHash, ready, stopSignal, stopTimeoutMs, serves } = record
-  const { port, mustRestart, isContainer, containerId, containerIp } = record
+  const { owner, port, mustRestart, isContainer, containerId, containerIp } = record
   if (version !== 1 || typeof pid !== 'number' || !Number.isSafeInteger(pid)) return undefined
   if (pid < 2) return undefined // `signalGroup` calls kill(-pid), and kill(-1) signals all processes
   if (typeof startTime !== 'string' || typeof bootId !== 'string') return undefined
@@ -161,6 +171,7 @@ export function parseRecord(text: string): ProcessRecord | undefined {
   const checked = { version, pid, startTime, bootId, specHash, stopSignal, stopTimeoutMs } as const
   return {
     ...checked,
+    owner: typeof owner === 'string' ? owner : undefined,
     ready: ready === true,
     serves: isEndpoint(serves) ? serves : null,
     port: typeof port === 'number' ? port : undefined,
