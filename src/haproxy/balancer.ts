@@ -11,7 +11,7 @@ import {
 import { assertRunDir, type BalancerConfig, DASHBOARD_BACKEND } from './config/config.ts'
 import type { AttachedFiles } from './apply/attached-files.ts'
 import type { DriftReport } from './apply/drift.ts'
-import { type Door, doorPools } from './drivers/door.ts'
+import { type Door, doorPools } from './drivers/request-queue.ts'
 import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { type Problem, problemOf, RuntimeSocketError } from './config/errors.ts'

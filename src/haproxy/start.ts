@@ -1,7 +1,7 @@
 import { type Clock, type Log, messageOf, Scope, sleep } from '../base/index.ts'
 import { Balancer, type BalancerDeps, loadTemplate } from './balancer.ts'
 import { assertRunDir, type BalancerConfig, socketPaths } from './config/config.ts'
-import { Door, doorPools } from './drivers/door.ts'
+import { Door, doorPools } from './drivers/request-queue.ts'
 import { servingPoolsQuery } from './drivers/queries.ts'
 import { HaproxyControl } from './drivers/haproxy-control.ts'
 import {

@@ -3,7 +3,7 @@ import { homedir } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { EngineError } from '../errors.ts'
-import type { Engine } from './engine.ts'
+import type { Engine } from './client.ts'
 
 const Progress = z.object({ error: z.string().optional() })
 

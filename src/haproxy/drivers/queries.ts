@@ -20,7 +20,7 @@ import {
   NO_REQUESTS,
 } from '../runtime/remaining-requests.ts'
 import { numberIn, parseServersState } from '../runtime/commands.ts'
-import type { QueryServingPools } from './door.ts'
+import type { QueryServingPools } from './request-queue.ts'
 import { showProcesses } from './haproxy-process.ts'
 import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
 
