@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { HostState } from './host-state.ts'
-import { makeProblem, OrderError, type Problem } from './problem.ts'
+import { makeProblem, OrderError, type OrderProblem } from './problem.ts'
 
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000]
 const NO_ADDRESS = makeProblem('acme-no-address', '')
@@ -8,7 +8,7 @@ const NO_ADDRESS = makeProblem('acme-no-address', '')
 const newState = () => new HostState('example.org', 'https://authority')
 
 /** Lets all attempts of a week fail. @param code `crash`: the agent ends without a result. @returns their times */
-function failForAWeek(state: HostState, code: Problem['code'] | 'crash'): number[] {
+function failForAWeek(state: HostState, code: OrderProblem['code'] | 'crash'): number[] {
   const times: number[] = []
   for (let atMs = state.nextOrderMs('other'); atMs < 7 * DAY; atMs = state.nextOrderMs('other')) {
     times.push(atMs)

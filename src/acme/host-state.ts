@@ -1,5 +1,5 @@
 import { type Certificate, shouldReplace, lifetimeMs, readCertificate } from './certificate.ts'
-import type { OrderError, Problem } from './problem.ts'
+import type { OrderError, OrderProblem } from './problem.ts'
 import type { Attempt, SharedHost } from './shared-state.ts'
 
 const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
@@ -35,7 +35,7 @@ export class HostState {
   #isRetryRequested = false
   #attempt: Attempt | undefined
   /** The result of the last self-check. Undefined: there was none since the last change. */
-  #selfCheck: { readonly problem: Problem | undefined; readonly atMs: number } | undefined
+  #selfCheck: { readonly problem: OrderProblem | undefined; readonly atMs: number } | undefined
   #selfCheckFailsSinceMs: number | undefined
 
   constructor(host: string, authority: string, certificate?: Certificate, attempt?: Attempt) {
@@ -86,7 +86,7 @@ export class HostState {
     if ((this.selfCheckAtMs ?? 0) > nowMs) this.#selfCheck = undefined
   }
 
-  recordSelfCheck(problem: Problem | undefined, nowMs: number): void {
+  recordSelfCheck(problem: OrderProblem | undefined, nowMs: number): void {
     this.#selfCheck = { problem, atMs: nowMs }
     this.#selfCheckFailsSinceMs = problem && (this.#selfCheckFailsSinceMs ?? nowMs)
   }
@@ -135,7 +135,7 @@ export class HostState {
   }
 
   /** Returns why the order has failed or waits, and on which balancer. */
-  problem(node: string): (Problem & { readonly by: string }) | undefined {
+  problem(node: string): (OrderProblem & { readonly by: string }) | undefined {
     if (this.#selfCheck === undefined) return undefined // the next pass knows more
     const { problem, by = node } = this.attempt ?? {}
     // The self-check explains a failed challenge better than the authority does.

@@ -27,21 +27,21 @@ export const problemSchema = z.object({
   /** The address to which the host name points. */
   ip: z.string().max(64).optional(),
 })
-export type Problem = z.output<typeof problemSchema>
+export type OrderProblem = z.output<typeof problemSchema>
 
-export function makeProblem(code: Problem['code'], detail: string, ip?: string): Problem {
+export function makeProblem(code: OrderProblem['code'], detail: string, ip?: string): OrderProblem {
   return { code, detail: detail.replace(/\s+/g, ' ').trim().slice(0, DETAIL_LENGTH_MAX), ip }
 }
 
 /** The order has failed. It may still be open at the authority. */
 export class OrderError extends MusterError {
   readonly code = 'ACME_ORDER'
-  readonly problem: Problem
+  readonly problem: OrderProblem
   /** The pause that the authority demands. */
   readonly retryAfterMs: number | undefined
 
   constructor(
-    code: Problem['code'],
+    code: OrderProblem['code'],
     detail: string,
     options: { readonly retryAfterMs?: number | undefined; readonly cause?: unknown } = {},
   ) {

@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { hintFor, isSecretSetting, mayShowSecret } from '../base/index.ts'
-import { HIDDEN_PROBLEM, type Problem, PROBLEMS_SHOWN } from './problems.ts'
+import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { schemasAt } from './schema-walk.ts'
 import type { Path, Source } from './source.ts'
 
@@ -12,7 +12,7 @@ export function checkAgainst<T extends z.ZodType>(
   schema: T,
   source: Source,
   ignoresConflicts = false,
-): { value?: z.output<T>; problems: readonly Problem[] } {
+): { value?: z.output<T>; problems: readonly ConfigProblem[] } {
   if (source.problems.length > 0) return { problems: source.problems }
   const result = schema.safeParse(source.value)
   if (result.success) return { value: result.data, problems: [] }
@@ -28,7 +28,7 @@ function isConflict(issue: Issue): boolean {
 type SourceWithSchema = Source & { readonly schema: z.ZodType }
 type Issue = z.core.$ZodIssue
 
-function problemsOf(issue: Issue, parent: Path, source: SourceWithSchema): Problem[] {
+function problemsOf(issue: Issue, parent: Path, source: SourceWithSchema): ConfigProblem[] {
   const path = [...parent, ...issue.path]
   if (issue.code === 'unrecognized_keys')
     return issue.keys.map((key, i) =>
@@ -43,7 +43,7 @@ function problemsOf(issue: Issue, parent: Path, source: SourceWithSchema): Probl
   return [{ path: path.join('.'), ...messageFor(issue, path, source) }]
 }
 
-function messageFor(issue: Issue, path: Path, source: Source): Omit<Problem, 'path'> {
+function messageFor(issue: Issue, path: Path, source: Source): Omit<ConfigProblem, 'path'> {
   let value: unknown = source.value
   for (const key of path) value = (value as Record<PropertyKey, unknown> | undefined)?.[key]
   const parent = path.slice(0, -1)
@@ -66,7 +66,7 @@ function isWrongType(issue: Issue): boolean {
   return issue.path.length === 0 && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
 }
 
-function unknownKey(key: string, path: Path, source: SourceWithSchema): Problem {
+function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigProblem {
   const objects = schemasAt(source.schema, path).filter(schema => schema instanceof z.ZodObject)
   const known = objects.flatMap(({ shape }) => Object.keys(shape))
   const place = source.place(path, key)
@@ -77,7 +77,7 @@ function unknownKey(key: string, path: Path, source: SourceWithSchema): Problem 
 }
 
 /** Reports an invalid name that the user has chosen, such as the name of a service. */
-function invalidName(issue: z.core.$ZodIssueInvalidKey, path: Path, source: Source): Problem {
+function invalidName(issue: z.core.$ZodIssueInvalidKey, path: Path, source: Source): ConfigProblem {
   const key = String(path.at(-1) ?? '')
   const rule = issue.issues[0]?.message ?? 'not allowed here'
   const text =

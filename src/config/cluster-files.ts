@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { messageOf } from '../base/index.ts'
 import { lastGoodKeyringPath, parseSecretJson } from '../serf/index.ts'
 import type { ConfigWorld } from './drivers/world.ts'
-import type { Reporter } from './problems.ts'
+import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
 
 const KEY_RULE = 'a key is 16, 24 or 32 bytes in base64; to make one: head -c 32 /dev/urandom | base64'
@@ -16,7 +16,7 @@ const KEY_RULE = 'a key is 16, 24 or 32 bytes in base64; to make one: head -c 32
 export function readKeys(
   { cluster: { encrypt, keyring }, state_dir }: Settings,
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): { readonly keys: Uint8Array[] | undefined; readonly keyring: string | undefined } {
   if (encrypt !== undefined && keyring !== undefined) {
     report.problem(
@@ -37,7 +37,7 @@ export function readKeys(
 export function readBalancerKey(
   { cluster, balancer }: Settings,
   ringKeys: readonly Uint8Array[] | undefined,
-  report: Reporter,
+  report: ProblemReporter,
 ): Uint8Array | undefined {
   const setting = 'cluster.balancer_key'
   const key = readKey(setting, cluster.balancer_key, report)
@@ -49,7 +49,11 @@ export function readBalancerKey(
   return key
 }
 
-function readKey(setting: string, text: string | undefined, report: Reporter): Uint8Array | undefined {
+function readKey(
+  setting: string,
+  text: string | undefined,
+  report: ProblemReporter,
+): Uint8Array | undefined {
   const key = keyFrom(text)
   if (text !== undefined && key === undefined) report.problem(setting, `this is not a key; ${KEY_RULE}`)
   return key
@@ -59,7 +63,11 @@ function readKey(setting: string, text: string | undefined, report: Reporter): U
  * Reads the keyring file or, if its content is damaged, the last good copy. If the file cannot
  * be read at all, the copy is not used, because the file may contain newer keys.
  */
-function readKeyring(path: string, world: ConfigWorld, report: Reporter): Uint8Array[] | undefined {
+function readKeyring(
+  path: string,
+  world: ConfigWorld,
+  report: ProblemReporter,
+): Uint8Array[] | undefined {
   let text: string | undefined
   try {
     text = world.readText(path)
@@ -107,7 +115,7 @@ const TagsSchema = z.record(z.string(), z.string())
 export function readTagsFile(
   path: string,
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): Record<string, string> {
   if (!world.exists(path)) return {}
   try {

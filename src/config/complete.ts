@@ -6,7 +6,7 @@ import { parseHandler } from '../handlers/index.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import { readBalancerKey, readKeys, readTagsFile } from './cluster-files.ts'
 import { readEnvFiles } from './env-files.ts'
-import type { Reporter } from './problems.ts'
+import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
 
 type ClusterSettings = Settings['cluster']
@@ -51,7 +51,7 @@ export function completeSettings(
   settings: Settings,
   source: unknown,
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): CompleteSettings {
   const { node, api, run_dir, state_dir, balancer } = settings
   const sections = source as { readonly cluster: object; readonly balancer: object }
@@ -92,7 +92,7 @@ function envFilesOf(
   name: string,
   service: Settings['services'][string],
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): Pick<ServiceSpec, 'envFiles'> {
   if (service.env_file === undefined) return {}
   try {
@@ -103,7 +103,7 @@ function envFilesOf(
   }
 }
 
-function clusterOf(settings: Settings, world: ConfigWorld, report: Reporter) {
+function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReporter) {
   const { cluster, state_dir } = settings
   const { engine, key_grace, join, retry_join, advertise } = cluster
   const { keys, keyring } = readKeys(settings, world, report)
@@ -139,7 +139,7 @@ const SERF_ENGINE_KEYS = ['engine', 'rpc', 'rpc_auth', 'join', 'retry_join', 're
 function checkSerfEngine(
   { rpc }: Pick<ClusterSettings, 'rpc'>,
   section: object,
-  report: Reporter,
+  report: ProblemReporter,
 ): void {
   if (rpc === false) report.problem('cluster.rpc', 'must be an address if the engine is serf')
   const ignored = Object.keys(section).filter(key => !SERF_ENGINE_KEYS.includes(key))
@@ -152,7 +152,7 @@ function checkSerfEngine(
 function checkDiscovery(
   { discover, mdns }: ClusterSettings,
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): void {
   if (mdns.interface && world.addressesOf(mdns.interface) === undefined)
     report.problem('cluster.mdns.interface', `there is no network interface "${mdns.interface}"`)
@@ -166,7 +166,7 @@ function checkDiscovery(
 function bindOf(
   { bind, interface: name }: ClusterSettings,
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): Address {
   if (name === undefined) return bind
   const problem = (sentence: string) => {
@@ -190,7 +190,7 @@ function bindOf(
 function tagsOf(
   { node, cluster, balancer }: Settings,
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): Record<string, string> {
   const { tags_file, engine } = cluster
   if (tags_file !== undefined && Object.keys(node.tags).length > 0)
@@ -206,7 +206,7 @@ function tagsOf(
   return balancer === undefined ? tags : withBalancerRole(tags)
 }
 
-function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Reporter): void {
+function checkAcme({ balancer, acme, node, state_dir }: Settings, report: ProblemReporter): void {
   for (const [name, { tls }] of Object.entries(balancer?.frontends ?? {})) {
     const setting = `balancer.frontends.${name}.tls.hosts`
     const wildcard = tls?.hosts.find(host => host.startsWith('*.'))
@@ -224,7 +224,10 @@ function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Report
   }
 }
 
-function checkDashboardHost({ balancer, dashboard: { host } }: Settings, report: Reporter): void {
+function checkDashboardHost(
+  { balancer, dashboard: { host } }: Settings,
+  report: ProblemReporter,
+): void {
   // An own template can have its own `bind` lines.
   if (host === undefined || !balancer || !['slots', 'named'].includes(balancer.template)) return
   const frontends = Object.values(balancer.frontends).filter(({ mode }) => mode === 'http')
@@ -241,7 +244,7 @@ function checkDashboardHost({ balancer, dashboard: { host } }: Settings, report:
     report.problem('dashboard.host', `${host} has a route; the page needs a name of its own`)
 }
 
-function checkHandler(handler: string, report: Reporter): void {
+function checkHandler(handler: string, report: ProblemReporter): void {
   try {
     parseHandler(handler)
   } catch (error) {
@@ -249,7 +252,12 @@ function checkHandler(handler: string, report: Reporter): void {
   }
 }
 
-function checkPathLength(setting: string, path: string, bytesMax: number, report: Reporter): void {
+function checkPathLength(
+  setting: string,
+  path: string,
+  bytesMax: number,
+  report: ProblemReporter,
+): void {
   if (Buffer.byteLength(path) > bytesMax)
     report.problem(setting, `${path} is too long for unix sockets; at most ${bytesMax} bytes`)
 }

@@ -4,7 +4,7 @@ import { checkAgainst } from './check.ts'
 import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, commandSource } from './command.ts'
 import { type CompleteSettings, completeSettings, SERF_RPC } from './complete.ts'
 import { type ConfigWorld, systemWorld } from './drivers/world.ts'
-import { assertNoProblems, type Problem, type Reporter } from './problems.ts'
+import { assertNoProblems, type ConfigProblem, type ProblemReporter } from './problems.ts'
 import { checkRootPaths } from './root-paths.ts'
 import { FileSchema } from './schema.ts'
 import { resolvePath, resolvePaths } from './schema-walk.ts'
@@ -60,7 +60,7 @@ export interface AgentConfig extends CompleteSettings {
 export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld): AgentConfig {
   const { textOf = (path: string) => world.readText(path) } = input
   const texts: Record<string, string> = {}
-  const problems: Problem[] = []
+  const problems: ConfigProblem[] = []
   const files = filesOf(input, world, problems)
   const workingDirectory = world.workingDirectory()
   const { command = [] } = input
@@ -93,7 +93,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const { value: settings, problems: conflicts } = checkAgainst(FileSchema, all)
   assertNoProblems(conflicts)
   const warnings = [...all.warnings]
-  const report: Reporter = {
+  const report: ProblemReporter = {
     problem(path, message) {
       problems.push({ path, message: `${path}: ${message}`, ...all.place(path.split('.')) })
     },
@@ -116,7 +116,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
 }
 
 /** A service can have its command in one source, and its other settings in another one. */
-function servicesWithoutCommand({ value, place }: Source): Problem[] {
+function servicesWithoutCommand({ value, place }: Source): ConfigProblem[] {
   const { services } = value as { readonly services?: unknown }
   return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) => {
     const path = ['services', name]
@@ -161,7 +161,7 @@ function withIpAddresses(source: Source, world: ConfigWorld): Source {
   return { ...source, value: { ...(source.value as object), cluster: replaced } }
 }
 
-function filesOf(input: ConfigInput, world: ConfigWorld, problems: Problem[]): string[] {
+function filesOf(input: ConfigInput, world: ConfigWorld, problems: ConfigProblem[]): string[] {
   const { files = [], env = {} } = input
   if (files.length > 0)
     return files.flatMap(({ kind, path }) =>
@@ -172,7 +172,7 @@ function filesOf(input: ConfigInput, world: ConfigWorld, problems: Problem[]): s
   return world.exists(DEFAULT_FILE) ? [DEFAULT_FILE] : []
 }
 
-function filesIn(folder: string, world: ConfigWorld, problems: Problem[]): string[] {
+function filesIn(folder: string, world: ConfigWorld, problems: ConfigProblem[]): string[] {
   try {
     const names = world.listFiles(folder).filter(name => /\.(json|ya?ml)$/.test(name))
     return names.sort().map(name => `${folder.replace(/\/$/, '')}/${name}`)
@@ -188,7 +188,7 @@ function fileSource(
   read: () => string,
   { serf = false }: ConfigInput,
   world: ConfigWorld,
-  problems: Problem[],
+  problems: ConfigProblem[],
 ): Source {
   const workingDirectory = world.workingDirectory()
   try {
@@ -214,7 +214,7 @@ function flagSource(flags: Readonly<Record<string, readonly string[]>>): Source 
 const KEY_VARIABLES = ['cluster.encrypt', 'cluster.balancer_key'].map(variableOf)
 
 /** Reads keys from the files in variables such as `MUSTER_CLUSTER_ENCRYPT_FILE`: secrets of Docker. */
-function withSecrets(env: Variables, world: ConfigWorld, problems: Problem[]): Variables {
+function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem[]): Variables {
   const all = { ...env }
   for (const variable of KEY_VARIABLES) {
     const where = `${variable}_FILE`

@@ -1,6 +1,6 @@
 import { MusterError } from '../base/index.ts'
 
-export interface Problem {
+export interface ConfigProblem {
   /** The setting, such as `services.web.port`. Empty: the whole file. */
   readonly path: string
   /** The place, such as `muster.yaml:6:5`, `-bind` or `MUSTER_CLUSTER_BIND`. */
@@ -11,7 +11,7 @@ export interface Problem {
 }
 
 /** Collects problems and warnings that depend on this machine. The schema cannot find them. */
-export interface Reporter {
+export interface ProblemReporter {
   problem(path: string, sentence: string): void
   warn(sentence: string): void
 }
@@ -19,9 +19,9 @@ export interface Reporter {
 /** The configuration is invalid. Nothing starts. A running agent keeps its configuration. */
 export class ConfigError extends MusterError {
   readonly code = 'CONFIG_INVALID'
-  readonly problems: readonly Problem[]
+  readonly problems: readonly ConfigProblem[]
 
-  constructor(problems: readonly Problem[], options?: { cause?: unknown }) {
+  constructor(problems: readonly ConfigProblem[], options?: { cause?: unknown }) {
     super(problems.map(formatProblem).join('\n'), options)
     this.problems = problems
   }
@@ -29,10 +29,10 @@ export class ConfigError extends MusterError {
 
 export const PROBLEMS_SHOWN = 20
 /** Stands for each problem after the first `PROBLEMS_SHOWN`. It is only counted. */
-export const HIDDEN_PROBLEM: Problem = { path: '', message: '' }
+export const HIDDEN_PROBLEM: ConfigProblem = { path: '', message: '' }
 
 /** @throws ConfigError if there are problems */
-export function assertNoProblems(problems: readonly Problem[]): void {
+export function assertNoProblems(problems: readonly ConfigProblem[]): void {
   if (problems.length === 0) return
   const more = problems.length - PROBLEMS_SHOWN
   if (more <= 0) throw new ConfigError(problems)
@@ -42,7 +42,7 @@ export function assertNoProblems(problems: readonly Problem[]): void {
   ])
 }
 
-function formatProblem(problem: Problem): string {
+function formatProblem(problem: ConfigProblem): string {
   const where = problem.where === undefined ? '' : `${problem.where}: `
   return [`${where}${problem.message}`, ...(problem.details ?? [])].join('\n')
 }

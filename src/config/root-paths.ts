@@ -1,6 +1,6 @@
 import type { CompleteSettings } from './complete.ts'
 import type { ConfigWorld } from './drivers/world.ts'
-import type { Reporter } from './problems.ts'
+import type { ProblemReporter } from './problems.ts'
 import { FILES } from './service-directory.ts'
 
 /** A path whose content root runs or obeys, with the setting that names it. */
@@ -28,7 +28,7 @@ export function checkRootPaths(
   config: CompleteSettings,
   files: readonly string[],
   world: ConfigWorld,
-  report: Reporter,
+  report: ProblemReporter,
 ): void {
   const processes = config.services.filter(
     ({ image, replicaOf }) => image === undefined && replicaOf === undefined,

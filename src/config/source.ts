@@ -1,19 +1,19 @@
 import { hintFor } from '../base/index.ts'
-import { HIDDEN_PROBLEM, type Problem, PROBLEMS_SHOWN } from './problems.ts'
+import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
 import { parseText } from './text-file.ts'
 
 export type Path = readonly PropertyKey[]
 
 /** The place where a value or a key was written, such as `muster.yaml:6:5`, and an excerpt. */
-export type Place = Required<Pick<Problem, 'where' | 'details'>>
+export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
 
 /** Unchecked settings from a file, flags or the environment, structured like `muster.yaml`. */
 export interface Source {
   readonly value: unknown
   /** Finds the value at `path` or, with `wrongKey`, this key in the map at `path`. */
   place(this: void, path: Path, wrongKey?: string): Place | undefined
-  readonly problems: readonly Problem[]
+  readonly problems: readonly ConfigProblem[]
   readonly warnings: readonly string[]
 }
 
@@ -136,7 +136,7 @@ function convertValue({ kind }: Setting, value: unknown): unknown {
   return Object.fromEntries(entries.map(([key, option]) => [key.toLowerCase(), option]))
 }
 
-function unknownSerfKey(key: string, file: Source): Problem {
+function unknownSerfKey(key: string, file: Source): ConfigProblem {
   const usedKeys = SETTINGS.map(({ serfKey }) => serfKey).filter(serfKey => serfKey !== '')
   const known = [...new Set([...usedKeys, ...Object.keys(SERF_KEYS_WITHOUT_EFFECT)])].sort()
   const place = file.place([], key)

@@ -3,7 +3,7 @@
  * and with Podman.
  */
 export * from './answers.ts'
-export { Engine } from './drivers/client.ts'
+export { DockerClient } from './drivers/client.ts'
 export { pullImage } from './drivers/images.ts'
 export { EngineError, EngineUnreachableError } from './errors.ts'
 export { LogDecoder, type LogFrame } from './log-decoder.ts'

@@ -11,10 +11,10 @@ import {
 import { assertRunDir, type BalancerConfig, DASHBOARD_BACKEND } from './config/config.ts'
 import type { AttachedFiles } from './apply/attached-files.ts'
 import type { DriftReport } from './apply/drift.ts'
-import { type Door, doorPools } from './drivers/request-queue.ts'
+import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
 import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
-import { type Problem, problemOf, RuntimeSocketError } from './config/errors.ts'
+import { type HaproxyProblem, problemOf, RuntimeSocketError } from './config/errors.ts'
 import { ACCESS_LOG_FORMAT, type AccessLine, parseAccessLine } from './file/access-log.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import { bindAddresses } from './file/config-structure.ts'
@@ -91,7 +91,7 @@ export interface BalancerStatus {
   /** Number of invalid endpoints that were refused since the start. */
   readonly refused: number
   /** The current problem, for example why HAProxy does not run. */
-  readonly problem: Problem | undefined
+  readonly problem: HaproxyProblem | undefined
   /** Settings that HAProxy's file lacks. They prevent lost requests when a server crashes. */
   readonly missingSettings: readonly MissingSetting[]
   /** A user's template has no `log stdout` line, so the access log stays empty. */
@@ -136,9 +136,9 @@ interface BalancerParts extends BalancerDeps {
   readonly control: HaproxyControl
   readonly reconciler: Reconciler
   /** The sockets where requests wait while a pool has no server. */
-  readonly door: Door
+  readonly requestQueue: RequestQueue
   /** Why HAProxy was not started with the newest configuration. */
-  readonly startProblem: Problem | undefined
+  readonly startProblem: HaproxyProblem | undefined
   readonly version: string
   readonly wasHaproxyRunning: boolean
 }
@@ -177,7 +177,7 @@ export class Balancer implements AsyncDisposable {
   /** HAProxy has been down for longer than a restart takes. Its file may be broken. */
   #isHaproxyDown = false
   #refusedCount = 0
-  #startProblem: Problem | undefined
+  #startProblem: HaproxyProblem | undefined
 
   constructor(parts: BalancerParts) {
     this.#parts = parts
@@ -192,7 +192,7 @@ export class Balancer implements AsyncDisposable {
     const { reconciler } = this.#parts
     if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
     const valid = servers.slice(0, SERVERS_MAX).filter(server => this.#acceptServer(server))
-    this.#parts.door.setStoppedPools(stoppedPoolsOf(valid))
+    this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
     reconciler.setServers(valid, options.members, options.causes)
     this.wake()
   }
@@ -252,17 +252,17 @@ export class Balancer implements AsyncDisposable {
    * Changes the configuration. Meanwhile, requests for old and new pools can wait at the door.
    */
   async #changeConfig(compiled: CompiledConfig, order: Order): Promise<Receipt | undefined> {
-    const { door, reconciler } = this.#parts
-    const newPools = doorPools(compiled.config)
+    const { requestQueue, reconciler } = this.#parts
+    const newPools = queuedPools(compiled.config)
     const newPaths = new Set(newPools.map(({ path }) => path))
-    const removedPools = doorPools(reconciler.layout.config).filter(({ path }) => !newPaths.has(path))
-    await door.setPools([...removedPools, ...newPools])
+    const removedPools = queuedPools(reconciler.layout.config).filter(({ path }) => !newPaths.has(path))
+    await requestQueue.setPools([...removedPools, ...newPools])
     try {
       return await reconciler
         .change(compiled, order, this.#isHaproxyDown, this.#abort.signal)
         .catch(throwClearly)
     } finally {
-      await door.setPools(doorPools(reconciler.layout.config))
+      await requestQueue.setPools(queuedPools(reconciler.layout.config))
     }
   }
 
@@ -385,13 +385,16 @@ export class Balancer implements AsyncDisposable {
 
   /** Counts the requests that wait for a server of each pool now, and those that have ever waited. */
   countWaiting(): Map<string, { readonly now: number; readonly ever: number }> {
-    const { door, reconciler } = this.#parts
-    const counts = (pool: string) => ({ now: door.countWaiting(pool), ever: door.countWaited(pool) })
+    const { requestQueue, reconciler } = this.#parts
+    const counts = (pool: string) => ({
+      now: requestQueue.countWaiting(pool),
+      ever: requestQueue.countWaited(pool),
+    })
     return new Map(Object.keys(reconciler.layout.config.pools).map(pool => [pool, counts(pool)]))
   }
 
   status(): BalancerStatus {
-    const { control, reconciler, haproxyProcess, version, door } = this.#parts
+    const { control, reconciler, haproxyProcess, version, requestQueue } = this.#parts
     const passProblem = this.#lastFailure === undefined ? undefined : problemOf(this.#lastFailure)
     const pools = Object.keys(reconciler.layout.config.pools).filter(name => name !== NO_SITE_POOL)
     const isUnreachable = this.#lastFailure instanceof RuntimeSocketError
@@ -408,7 +411,7 @@ export class Balancer implements AsyncDisposable {
         servers: this.#serverStatuses(name),
         staticServers: this.#staticServers(name),
         retries: reconciler.decisions.retries.get(name) ?? 0,
-        waiting: door.countWaiting(name),
+        waiting: requestQueue.countWaiting(name),
         holdMs: this.#requestWaitMsMax(name),
         expects: expectedAnswer(control.loaded, name),
       })),
@@ -434,7 +437,7 @@ export class Balancer implements AsyncDisposable {
       await this.#parts.haproxyProcess.stop()
       await this.#parts.control.removeSockets()
     }
-    await this.#parts.door.stop()
+    await this.#parts.requestQueue.stop()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -508,8 +511,10 @@ export class Balancer implements AsyncDisposable {
 
   #requestWaitMsMax(pool: string): number {
     const { control, reconciler } = this.#parts
-    const doorPool = doorPools(reconciler.layout.config).find(({ name }) => name === pool)
-    return doorPool !== undefined && usesDoor(control.loaded, doorPool.path) ? doorPool.waitMsMax : 0
+    const queuedPool = queuedPools(reconciler.layout.config).find(({ name }) => name === pool)
+    return queuedPool !== undefined && usesDoor(control.loaded, queuedPool.path)
+      ? queuedPool.waitMsMax
+      : 0
   }
 
   #serverStatuses(pool: string): ServerStatus[] {

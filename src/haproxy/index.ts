@@ -31,7 +31,7 @@ export {
 export {
   BindError,
   HaproxyMissingError,
-  type Problem,
+  type HaproxyProblem,
   problemOf,
   PlanStaleError,
   RuntimeSocketError,

@@ -1,7 +1,7 @@
 import { type Clock, type Log, messageOf, Scope, sleep } from '../base/index.ts'
 import { Balancer, type BalancerDeps, loadTemplate } from './balancer.ts'
 import { assertRunDir, type BalancerConfig, socketPaths } from './config/config.ts'
-import { Door, doorPools } from './drivers/request-queue.ts'
+import { RequestQueue, queuedPools } from './drivers/request-queue.ts'
 import { servingPoolsQuery } from './drivers/queries.ts'
 import { HaproxyControl } from './drivers/haproxy-control.ts'
 import {
@@ -15,7 +15,12 @@ import { bindAddresses, parseStructure } from './file/config-structure.ts'
 import { findRunning } from './drivers/lost-sockets.ts'
 import { makeDirectories } from './drivers/files.ts'
 import { assertBindable, hasIpv6 } from './drivers/test-bind.ts'
-import { ConfigRefusedError, HaproxyStartError, type Problem, TemplateError } from './config/errors.ts'
+import {
+  ConfigRefusedError,
+  HaproxyStartError,
+  type HaproxyProblem,
+  TemplateError,
+} from './config/errors.ts'
 import { Layout, maxconnFor } from './plan/layout.ts'
 import { renderSample } from './plan/static-servers.ts'
 import type { FormerState } from './apply/adoption.ts'
@@ -74,9 +79,9 @@ export async function startBalancer(
   await using scope = new Scope()
   const queryServingPools = servingPoolsQuery(socketPaths(config), clock)
   // The door has the sockets where requests wait while a pool has no server.
-  const door = new Door({ clock, log, queryServingPools })
+  const requestQueue = new RequestQueue({ clock, log, queryServingPools })
   scope.defer(() => door.stop())
-  await door.setPools(doorPools(config))
+  await requestQueue.setPools(queuedPools(config))
   await haproxyProcess.start(haproxySpec(config, haproxy.path), running?.pid)
   if (!wasHaproxyRunning) {
     scope.defer(() => control.removeSockets())
@@ -84,7 +89,7 @@ export async function startBalancer(
     await waitUntilReady(control, deps, signal)
   }
   const { version } = haproxy
-  const parts = { control, reconciler, door, startProblem, version, wasHaproxyRunning }
+  const parts = { control, reconciler, requestQueue, startProblem, version, wasHaproxyRunning }
   const balancer = new Balancer({ ...deps, ...parts })
   scope.move() // `balancer.stop()` will stop the door and HAProxy
   balancer.wake()
@@ -120,7 +125,7 @@ async function loadTemplateOrLastFile(
   config: BalancerConfig,
   control: HaproxyControl,
   log: Log,
-): Promise<{ readonly render: Render; readonly startProblem: Problem | undefined }> {
+): Promise<{ readonly render: Render; readonly startProblem: HaproxyProblem | undefined }> {
   try {
     return { render: await loadTemplate(config), startProblem: undefined }
   } catch (failure) {

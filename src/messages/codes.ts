@@ -1,6 +1,6 @@
 /** Reasons, warnings and refusals as codes with fields. `sentences.ts` has each code's sentence. */
 import type { CertificateStatus } from '../acme/index.ts'
-import type { NotableVisitors, Problem } from '../haproxy/index.ts'
+import type { NotableVisitors, HaproxyProblem } from '../haproxy/index.ts'
 import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
 import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
@@ -218,6 +218,6 @@ const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
 }
 
 /** Finds the code for an error of the balancer. Unknown errors get `balancer-problem`. */
-export function toBalancerProblem({ code, message }: Problem): BalancerProblem {
+export function toBalancerProblem({ code, message }: HaproxyProblem): BalancerProblem {
   return { code: PROBLEMS[code] ?? 'balancer-problem', message }
 }

@@ -1,6 +1,6 @@
 import { parse } from 'yaml'
 import { checkAgainst } from '../../../src/config/check.ts'
-import { type Problem, assertNoProblems } from '../../../src/config/problems.ts'
+import { type ConfigProblem, assertNoProblems } from '../../../src/config/problems.ts'
 import { type Source, yamlSource } from '../../../src/config/source.ts'
 import { messageOf } from '../../../src/base/index.ts'
 import { type Scenario, USUAL, type Who } from '../index.ts'
@@ -70,7 +70,7 @@ function withFlags(file: Source, flags: Flags): Source {
  * Parses the value of a flag: `members=8,for=2s` is `{ members: 8, for: 2s }`, and `2ms,8ms` is
  * a list.
  */
-function flagValue(key: string, text: string, where: string, problems: Problem[]): unknown {
+function flagValue(key: string, text: string, where: string, problems: ConfigProblem[]): unknown {
   if (key === 'lifeguard') return lifeguardOf(text)
   const yaml = MAPS.has(key)
     ? `{ ${text.replaceAll('=', ': ')} }`
@@ -149,8 +149,8 @@ function withoutUndefined<T extends object>(record: T): Defined<T> {
 }
 
 /** Finds settings that are valid alone, but name more members than the cluster has. */
-function contradictions({ members, partitions, slow }: Scenario, source: Source): Problem[] {
-  const problems: Problem[] = []
+function contradictions({ members, partitions, slow }: Scenario, source: Source): ConfigProblem[] {
+  const problems: ConfigProblem[] = []
   const check = (key: string, i: number, who: Who) => {
     const path = [key, i, 'members']
     const at = `${key}.${i}.members`

@@ -5,7 +5,7 @@ import { type Deps, messageOf, readRegularFile, sleep } from '../../base/index.t
 import { type Account, accountOf } from '../account.ts'
 import { type Certificate, isSignedBy } from '../certificate.ts'
 import { HostState } from '../host-state.ts'
-import { makeProblem, OrderError, type Problem } from '../problem.ts'
+import { makeProblem, OrderError, type OrderProblem } from '../problem.ts'
 import type { AcmeSettings } from '../schema.ts'
 import { type Attempt, type SharedHost, type SharedState, sharedStateSchema } from '../shared-state.ts'
 import type { CertificateFiles } from './files.ts'
@@ -25,7 +25,7 @@ export interface CertificateStatus {
   /** The balancer that orders a certificate now. */
   readonly orderedBy: string | undefined
   /** `by`: the balancer that had the problem. `retryInMs`: the time until the next order. */
-  readonly problem: (Problem & { readonly by: string; readonly retryInMs?: number }) | undefined
+  readonly problem: (OrderProblem & { readonly by: string; readonly retryInMs?: number }) | undefined
 }
 
 interface CertificatesDeps extends Deps, OrderDeps {
@@ -85,7 +85,7 @@ export class Certificates {
   #silent: readonly string[] = []
   #ordering: { readonly host: string; readonly stop: AbortController; done?: Promise<void> } | undefined
   /** Why this balancer cannot save its files, or give them to HAProxy. */
-  #ownProblem: Problem | undefined
+  #ownProblem: OrderProblem | undefined
   #changedAtMs: number
   #wake = new AbortController()
 
@@ -296,7 +296,7 @@ export class Certificates {
   }
 
   /** Writes the files that differ. Never throws: the next pass tries again. */
-  async #save(): Promise<{ account?: Account | undefined; problem?: Problem }> {
+  async #save(): Promise<{ account?: Account | undefined; problem?: OrderProblem }> {
     const { files } = this.#deps
     const states = [...this.#states.values()]
     let account: Account | undefined
@@ -327,7 +327,7 @@ export class Certificates {
   async #putInForce(
     { thumbprint }: Account,
     updateHaproxy: UpdateHaproxy,
-  ): Promise<Problem | undefined> {
+  ): Promise<OrderProblem | undefined> {
     const states = this.#wantedStates()
     const newest = states.map(({ certificate }) => certificate) // an order can end meanwhile
     try {
@@ -339,7 +339,7 @@ export class Certificates {
     }
   }
 
-  #setOwnProblem(problem: Problem | undefined): void {
+  #setOwnProblem(problem: OrderProblem | undefined): void {
     const isNew = problem !== undefined && problem.code !== this.#ownProblem?.code
     this.#ownProblem = problem
     if (!isNew) return

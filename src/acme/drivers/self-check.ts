@@ -1,6 +1,6 @@
 import { Resolver } from 'node:dns/promises'
 import { type Clock, messageOf, probe } from '../../base/index.ts'
-import { type Problem, makeProblem } from '../problem.ts'
+import { type OrderProblem, makeProblem } from '../problem.ts'
 
 const TIMEOUT_MS = 3_000
 const ADDRESSES_MAX = 16
@@ -17,7 +17,7 @@ export async function selfCheck(
   thumbprint: string,
   clock: Clock,
   signal: AbortSignal,
-): Promise<Problem | undefined> {
+): Promise<OrderProblem | undefined> {
   const options = { timeoutMs: TIMEOUT_MS, clock, signal }
   const askAddress = async (ip: string) => {
     const path = `/.well-known/acme-challenge/${TOKEN}`

@@ -8,14 +8,14 @@ import { observeHost } from './host.ts'
 import { musterYaml } from './muster-yaml.ts'
 import type { InitOptions } from './options.ts'
 import { type InitPlan, planInit } from './plan.ts'
-import { type Problem, sentenceFor } from './sentences.ts'
+import { type InitProblem, sentenceFor } from './sentences.ts'
 
 /** This host cannot be set up as wished. Nothing was written. */
 export class InitRefusedError extends MusterError {
   readonly code = 'INIT_REFUSED'
-  readonly problems: readonly Problem[]
+  readonly problems: readonly InitProblem[]
 
-  constructor(problems: readonly Problem[]) {
+  constructor(problems: readonly InitProblem[]) {
     const sentences = problems.map(sentenceFor)
     super(['nothing was changed:', ...sentences].join(sentences.length > 1 ? '\n- ' : ' '))
     this.problems = problems

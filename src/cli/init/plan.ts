@@ -2,11 +2,11 @@
 import { formatAddress, isPrivate, parseHostPort } from '../../base/index.ts'
 import type { HostFacts } from './host.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
-import type { Note, Problem } from './sentences.ts'
+import type { Note, InitProblem } from './sentences.ts'
 
 export interface InitPlan {
   /** If there are any, nothing is written. */
-  readonly problems: readonly Problem[]
+  readonly problems: readonly InitProblem[]
   readonly notes: readonly Note[]
   readonly setup: Setup
 }
@@ -60,7 +60,7 @@ function freeGossipPort({ ports }: HostFacts): number {
   return port
 }
 
-function portProblems(setup: Setup, { ports }: HostFacts): Problem[] {
+function portProblems(setup: Setup, { ports }: HostFacts): InitProblem[] {
   const { balancer, listen, run, port, join, key, pool } = setup
   const keyOption = key === undefined ? '' : ' --key-file -'
   const importOptions =
@@ -69,7 +69,7 @@ function portProblems(setup: Setup, { ports }: HostFacts): Problem[] {
   const problem = (
     code: `${'site' | 'https' | 'app'}-port` | 'serf-runs',
     taken: number,
-  ): Problem[] => {
+  ): InitProblem[] => {
     const holder = ports.get(taken)
     return holder === undefined ? [] : [{ code, port: taken, keyInput, importOptions, ...holder }]
   }
@@ -82,7 +82,7 @@ function portProblems(setup: Setup, { ports }: HostFacts): Problem[] {
   ]
 }
 
-function haproxyProblems({ force }: Setup, host: HostFacts): Problem[] {
+function haproxyProblems({ force }: Setup, host: HostFacts): InitProblem[] {
   if (!host.hasHaproxy) return [{ code: 'no-haproxy' }]
   return host.hasOwnHaproxyConfig && !force ? [{ code: 'own-haproxy' }] : []
 }
@@ -103,12 +103,12 @@ function programNotes({ app }: HostFacts): InitPlan['notes'] {
   return app?.paths === undefined ? [] : [{ code: 'other-program', ...app.paths }]
 }
 
-function appProblems({ dir }: Setup, { app }: HostFacts): Problem[] {
+function appProblems({ dir }: Setup, { app }: HostFacts): InitProblem[] {
   if (app?.problem === undefined) return []
   return [{ code: app.problem, dir, ...app, debianPackage: PACKAGES[app.program] }]
 }
 
-function ringProblems(setup: Setup, host: HostFacts): Problem[] {
+function ringProblems(setup: Setup, host: HostFacts): InitProblem[] {
   const { bind, key, name } = setup
   if (bind === '') return [{ code: 'no-ip' }]
   const { peer = '', state, members = [] } = host.ring ?? {}

@@ -3,7 +3,7 @@ import { ifKnown, say } from '../../messages/index.ts'
 import type { PortHolder } from './host.ts'
 
 /** Why `muster init` writes nothing. */
-export type Problem = MessageOf<typeof PROBLEMS>
+export type InitProblem = MessageOf<typeof PROBLEMS>
 /** What the user should know after `muster init`. */
 export type Note = MessageOf<typeof NOTES>
 
@@ -17,7 +17,7 @@ type MessageOf<Table> = {
 type TakenPort = PortHolder & { readonly port: number }
 
 /** Returns the sentence for a problem or a note. */
-export function sentenceFor(message: Problem | Note): string {
+export function sentenceFor(message: InitProblem | Note): string {
   const sentence = { ...PROBLEMS, ...NOTES }[message.code]
   return typeof sentence === 'string' ? sentence : sentence(message as never)
 }

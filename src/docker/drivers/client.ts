@@ -33,7 +33,7 @@ interface RequestOptions {
 }
 
 /** A container engine. Each request has a connection of its own, so that no request waits for another. */
-export class Engine {
+export class DockerClient {
   /** Starts of containers. If 200 start at once, the engine needs more than a minute for each answer. */
   readonly starts = new JobQueue(4)
   readonly #socketPath: string

@@ -3,7 +3,7 @@ import { homedir } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { EngineError } from '../errors.ts'
-import type { Engine } from './client.ts'
+import type { DockerClient } from './client.ts'
 
 const Progress = z.object({ error: z.string().optional() })
 
@@ -14,7 +14,7 @@ const Progress = z.object({ error: z.string().optional() })
  * @throws EngineError, EngineUnreachableError
  */
 export async function pullImage(
-  engine: Engine,
+  engine: DockerClient,
   image: string,
   isAlwaysPulled: boolean,
   signal: AbortSignal,

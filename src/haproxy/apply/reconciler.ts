@@ -9,7 +9,7 @@ import {
 import {
   ConfigRefusedError,
   PlanStaleError,
-  type Problem,
+  type HaproxyProblem,
   problemOf,
   ReloadFailedError,
   RuntimeSocketError,
@@ -84,12 +84,12 @@ const UNKNOWN_REPLY_SPACING_MS = 60_000
 const NOT_RUNNING = 'HAProxy does not run: it will start with this file'
 const OLD_FILE_AT_RESTART =
   '. HAProxy serves what is wanted; after a restart it would serve the old file'
-const OWN_SERVERS_UNKNOWN: Problem = {
+const OWN_SERVERS_UNKNOWN: HaproxyProblem = {
   code: 'BALANCER_BLIND',
   message:
     'it is unknown which servers in HAProxy are ours; nothing is changed until the ring has been joined',
 }
-const NO_PLACE_FOR_MEMBERS: Problem = {
+const NO_PLACE_FOR_MEMBERS: HaproxyProblem = {
   code: 'BALANCER_NO_PLACE',
   message:
     'the template has no place for members: a backend needs ' +
@@ -106,7 +106,7 @@ export class Reconciler {
   readonly receiptListeners: Listeners<Receipt>
   /** The configuration in force, with the place of every server. */
   layout: Layout
-  problem: Problem | undefined
+  problem: HaproxyProblem | undefined
   reloadCount = 0
   commandCount = 0
   readonly #deps: ReconcilerDeps
@@ -400,7 +400,7 @@ export class Reconciler {
   }
 
   /** Writes the file for HAProxy's next start. If that fails, the next pass tries again. */
-  async #writeFile(text: string): Promise<Problem | undefined> {
+  async #writeFile(text: string): Promise<HaproxyProblem | undefined> {
     const { control, log } = this.#deps
     const problem = await problemOfWrite(control.write(text), "HAProxy's file", OLD_FILE_AT_RESTART)
     if (problem !== undefined && problem.message !== this.problem?.message)
@@ -408,7 +408,7 @@ export class Reconciler {
     return problem
   }
 
-  #problemOfSavingLoadedConfig(): Problem | undefined {
+  #problemOfSavingLoadedConfig(): HaproxyProblem | undefined {
     const failure = this.#deps.control.loadedFileError
     if (failure === undefined) return undefined
     return notWritten('the record of what HAProxy has loaded', failure)
@@ -532,7 +532,7 @@ function problemOfWrite(write: Promise<void>, file: string, consequence = '') {
   )
 }
 
-function notWritten(file: string, reason: string): Problem {
+function notWritten(file: string, reason: string): HaproxyProblem {
   return { code: 'BALANCER_UNWRITTEN', message: `${file} cannot be written: ${reason}` }
 }
 

@@ -4,13 +4,13 @@ import { messageOf, MusterError } from '../../base/index.ts'
  * Says what is wrong, for example why a configuration is not in force or a file cannot be
  * written.
  */
-export interface Problem {
+export interface HaproxyProblem {
   /** A stable code, such as `ENOSPC`. Empty if there is none. */
   readonly code: string
   readonly message: string
 }
 
-export function problemOf(failure: unknown): Problem {
+export function problemOf(failure: unknown): HaproxyProblem {
   const code = (failure as { readonly code?: unknown } | undefined)?.code
   return { code: typeof code === 'string' ? code : '', message: messageOf(failure) }
 }

@@ -23,7 +23,7 @@ export interface ForwardLimits {
 export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
 
 /**
- * HAProxy sends its worker's pid in this header to the `Door`, where requests wait for a server. In
+ * HAProxy sends its worker's pid in this header to the `RequestQueue`, where requests wait for a server. In
  * an answer of the door, the header tells HAProxy to show its page for "not available".
  */
 export const WORKER_PID_HEADER = 'x-muster-door'
@@ -89,7 +89,7 @@ export function forward(
 
 /** @returns false if Node.js refuses a character in the answer's headers */
 function sendBack(answer: IncomingMessage, response: ServerResponse, onEnd: () => void): boolean {
-  const makesHaproxyRetry = answer.statusCode === 425 // the retry would only reach the `Door` again
+  const makesHaproxyRetry = answer.statusCode === 425 // the retry would only reach the `RequestQueue` again
   const status = makesHaproxyRetry ? 503 : (answer.statusCode ?? 502)
   const headers = [...endToEnd(answer, []), 'connection', 'close']
   if (makesHaproxyRetry) headers.push('retry-after', '1')

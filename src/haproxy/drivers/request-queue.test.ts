@@ -9,7 +9,7 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock } from '../../base/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { endAll, endings, freshPort, rig } from '../../../test/support/index.ts'
-import { Door, type DoorPool, type ServingPools } from './request-queue.ts'
+import { RequestQueue, type QueuedPool, type ServingPools } from './request-queue.ts'
 import { frontendsOf, poolsOf } from '../../../test/support/balancer-settings.ts'
 import { servingIn, workerOf } from './queries.ts'
 import { until } from '../../../lab/harness/wait.ts'
@@ -395,13 +395,13 @@ const servedAt = (...addresses: string[]): ServingPools => ({
 
 async function doorFor(served: () => Promise<ServingPools>) {
   const directory = await mkdtemp(join(tmpdir(), 'door-'))
-  const door = new Door({ clock: systemClock, log: silentLog, queryServingPools: served })
+  const door = new RequestQueue({ clock: systemClock, log: silentLog, queryServingPools: served })
   endings.push(
     () => rm(directory, { recursive: true }),
     () => door.stop(),
   )
   const forwardLimits = { connectMs: 250, answerMs: 5_000 }
-  const pool: DoorPool = {
+  const pool: QueuedPool = {
     name: 'web',
     path: join(directory, 'web.sock'),
     owner: undefined,
@@ -416,7 +416,7 @@ test("the door's socket is private, and a stopping agent does not delete the nex
   const { directory, door, pool } = await doorFor(async () => NOTHING)
   await door.setPools([pool])
   expect(statSync(pool.path).mode & 0o777).toBe(0o600)
-  const next = new Door({
+  const next = new RequestQueue({
     clock: systemClock,
     log: silentLog,
     queryServingPools: async () => servedAt(),
@@ -459,7 +459,7 @@ test('waiting requests return to HAProxy if their pool no longer holds requests'
  * The door with a simulated HAProxy worker. The current worker has the pid 7, all others are
  * old.
  */
-async function passing(addresses: () => readonly string[], more: Partial<DoorPool> = {}) {
+async function passing(addresses: () => readonly string[], more: Partial<QueuedPool> = {}) {
   const { door, pool } = await doorFor(async () => servedAt(...addresses()))
   await door.setPools([{ ...pool, ...more }])
   const headers = { 'x-muster-door': '6', 'x-own': 'é', connection: 'keep-alive, x-hop', 'x-hop': '1' }

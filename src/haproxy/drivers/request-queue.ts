@@ -12,7 +12,7 @@ import {
 import { forward, type ForwardLimits, HEADER_BYTES_MAX, WORKER_PID_HEADER } from './forward.ts'
 
 /** A pool whose requests wait here while it has no server. */
-export interface DoorPool {
+export interface QueuedPool {
   readonly name: string
   /** The unix socket of the pool's `backup` server in HAProxy. */
   readonly path: string
@@ -27,7 +27,7 @@ export interface DoorPool {
   readonly forwardLimits: ForwardLimits | undefined
 }
 
-export function doorPools(config: BalancerConfig): DoorPool[] {
+export function queuedPools(config: BalancerConfig): QueuedPool[] {
   return Object.entries(config.pools).flatMap(([name, pool]) => {
     const { hold, timeouts } = pool
     if (hold.time === 0) return []
@@ -50,7 +50,7 @@ export interface ServingPools {
 /** Asks HAProxy which of these pools have servers. If it throws, requests go on waiting. */
 export type QueryServingPools = (pools: readonly string[]) => Promise<ServingPools>
 
-interface DoorDeps {
+interface RequestQueueDeps {
   readonly clock: Clock
   readonly log: Log
   readonly queryServingPools: QueryServingPools
@@ -111,16 +111,18 @@ interface HeldRequest {
  * the request to the door again. So the door itself forwards such a request to a server of the
  * new worker. If that server cannot be reached, the request continues to wait. If the server
  * closes the connection without an answer, a request with a safe method is repeated once.
+ *
+ * In HAProxy's file, the queue of a pool is a server with the name `door`.
  */
-export class Door {
-  readonly #deps: DoorDeps
+export class RequestQueue {
+  readonly #deps: RequestQueueDeps
   readonly #listeners = new Map<string, Listener>()
   readonly #shared: Shared = { bytes: 0, stoppedPools: new Set(), listeners: this.#listeners }
   /** Defined while a poll is planned or running. */
   #timer: Timer | undefined
   #isStopped = false
 
-  constructor(deps: DoorDeps) {
+  constructor(deps: RequestQueueDeps) {
     this.#deps = deps
   }
 
@@ -142,7 +144,7 @@ export class Door {
   }
 
   /** Opens these pools' sockets, and closes all others. Logs an error if one does not open. */
-  async setPools(pools: readonly DoorPool[]): Promise<void> {
+  async setPools(pools: readonly QueuedPool[]): Promise<void> {
     const paths = new Set(pools.map(({ path }) => path))
     const removed = [...this.#listeners].filter(([path]) => !paths.has(path))
     for (const [path] of removed) this.#listeners.delete(path)
@@ -157,7 +159,7 @@ export class Door {
     await this.setPools([])
   }
 
-  async #open(pool: DoorPool): Promise<void> {
+  async #open(pool: QueuedPool): Promise<void> {
     const existing = this.#listeners.get(pool.path)
     if (existing !== undefined) {
       existing.pool = pool
@@ -205,7 +207,7 @@ export class Door {
 
 /** One pool's socket, and the requests that wait there. */
 class Listener {
-  pool: DoorPool
+  pool: QueuedPool
   readonly waiting = new Set<HeldRequest>()
   waitedCount = 0
   readonly #server: Server
@@ -218,7 +220,7 @@ class Listener {
   #nextServer = 0
   #isClosed = false
 
-  private constructor(pool: DoorPool, clock: Clock, shared: Shared, onWaiting: () => void) {
+  private constructor(pool: QueuedPool, clock: Clock, shared: Shared, onWaiting: () => void) {
     this.pool = pool
     this.#shared = shared
     this.#clock = clock
@@ -233,7 +235,7 @@ class Listener {
 
   /** The rename at the end replaces a former agent's socket without a gap. */
   static async open(
-    pool: DoorPool,
+    pool: QueuedPool,
     clock: Clock,
     shared: Shared,
     onWaiting: () => void,

@@ -19,7 +19,7 @@ import { DOOR_MAXCONN, ONLY_DOOR_CONNECTIONS, REPEATABLE_BYTES_MAX } from '../co
  * for this client. Reading them would take half of the processor time of each start, check and
  * reload.
  *
- * Door: the last server of each HTTP pool is a socket of the agent, called the door. Requests
+ * RequestQueue: the last server of each HTTP pool is a socket of the agent, called the door. Requests
  * wait there while no other server is up. When one is up again, the door answers 425, and
  * HAProxy sends the request to that server.
  * - `non-stick` keeps the door out of stick tables.

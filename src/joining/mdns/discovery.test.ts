@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { formatAddress, type LogFields, seededRandom, silentLog } from '../../base/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import type { ClusterMember } from '../join-list.ts'
-import { Discovery } from './discovery.ts'
+import { MdnsDiscovery } from './discovery.ts'
 import { encodeResponse, encodeQuery } from './records.ts'
 
 const at = (host: number) => ({ ip: `10.0.0.${host}`, port: 7946 })
@@ -40,7 +40,7 @@ function node(hosts: Set<number>, answers: (address: string) => boolean = () => 
     },
   }
   const log = { ...silentLog, warn: note, info: note }
-  const discovery = new Discovery(
+  const discovery = new MdnsDiscovery(
     own,
     { clock, random: seededRandom(1), log },
     cluster,

@@ -34,7 +34,7 @@ const LOGGED_ADDRESSES_MAX = 256
  * each address only once. This class joins an address again if the agent there is no longer a
  * member, so nodes find each other even after all of them were down and have new addresses.
  */
-export class Discovery {
+export class MdnsDiscovery {
   readonly #self: AgentRecord
   readonly #deps: Deps
   readonly #serf: Joinable

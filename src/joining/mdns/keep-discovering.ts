@@ -21,12 +21,12 @@ export async function keepDiscovering(
   signal: AbortSignal,
 ): Promise<void> {
   const { name: node, ip, port } = deps.serf.local()
-  const [{ Discovery }, { MulticastSockets }] = await Promise.all([
+  const [{ MdnsDiscovery }, { MulticastSockets }] = await Promise.all([
     import('./discovery.ts'),
     import('./drivers/multicast.ts'),
   ])
   const self = { cluster: config.cluster, node, address: { ip, port } }
-  const discovery = new Discovery(self, deps, joinable, onJoined)
+  const discovery = new MdnsDiscovery(self, deps, joinable, onJoined)
   const sockets = new MulticastSockets(config, discovery)
   try {
     await discovery.run(sockets, signal)

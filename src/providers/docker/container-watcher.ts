@@ -11,7 +11,7 @@ import {
   sleep,
 } from '../../base/index.ts'
 import {
-  Engine,
+  DockerClient,
   EngineError,
   EngineEvent,
   InspectedContainer,
@@ -90,7 +90,7 @@ export async function watchContainers(
   const { addr } = advertisedAddress(cluster.bind, cluster.advertise, 0)
   const host = { ip: ipFromBytes(addr) ?? cluster.bind.ip, hasBalancer: balancer !== undefined }
   const log = componentLog(deps.log, 'containers')
-  const watcher = new ContainerWatcher(new Engine(docker.socket), host, { ...deps, log })
+  const watcher = new ContainerWatcher(new DockerClient(docker.socket), host, { ...deps, log })
   await watcher.start(scope)
   return watcher
 }
@@ -100,7 +100,7 @@ export async function watchContainers(
  * requests they want. If the engine does not answer, the last known containers stay.
  */
 export class ContainerWatcher {
-  readonly #engine: Engine
+  readonly #engine: DockerClient
   readonly #host: Host
   readonly #deps: Deps
   readonly #changes: Listeners
@@ -117,7 +117,7 @@ export class ContainerWatcher {
   #wake = new AbortController()
   readonly #firstLook = deferred()
 
-  constructor(engine: Engine, host: Host, deps: Deps) {
+  constructor(engine: DockerClient, host: Host, deps: Deps) {
     this.#engine = engine
     this.#host = host
     this.#deps = deps

@@ -10,7 +10,7 @@ import {
   type Timer,
   waitForLock,
 } from '../../base/index.ts'
-import { Engine, pullImage } from '../../docker/index.ts'
+import { DockerClient, pullImage } from '../../docker/index.ts'
 import { AlreadySupervisedError, StateDirError } from '../errors.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import {
@@ -110,7 +110,7 @@ export class Supervisor implements AsyncDisposable {
   #closing: Promise<void> | undefined
   #isClosed = false
   #cleanup: Timer | undefined
-  readonly #engine: Engine
+  readonly #engine: DockerClient
   /** Outdated services whose next instance has no image. The next try follows soon. */
   readonly #withoutImage = new Set<Service>()
   /** Aborted when this supervisor ends. */
@@ -121,7 +121,7 @@ export class Supervisor implements AsyncDisposable {
     this.#deps = deps
     this.#lock = lock
     setMaxListeners(0, this.#ended.signal) // each pull of an image listens to it
-    this.#engine = new Engine(config.dockerSocket ?? '/var/run/docker.sock')
+    this.#engine = new DockerClient(config.dockerSocket ?? '/var/run/docker.sock')
     this.#changes = new Listeners('services', deps.log)
     this.#output = new Listeners('output', deps.log)
     this.#scheduleCleanup()

@@ -14,7 +14,7 @@ import {
   silentLog,
   systemClock,
 } from '../../../src/base/index.ts'
-import { Engine } from '../../../src/docker/index.ts'
+import { DockerClient } from '../../../src/docker/index.ts'
 import type { ServiceReason } from '../../../src/supervisor/reason.ts'
 import type { Runtime } from '../../../src/supervisor/runtime.ts'
 import { makeServiceSpec, type ServiceSpec } from '../../../src/supervisor/spec.ts'
@@ -73,7 +73,14 @@ function agentFor(
   const runtime =
     spec.image === undefined
       ? new ProcessRuntime(spec, paths, { ...deps, owner }, events)
-      : new ContainerRuntime('web', spec, paths, new Engine(socket), { ...deps, clock, owner }, events)
+      : new ContainerRuntime(
+          'web',
+          spec,
+          paths,
+          new DockerClient(socket),
+          { ...deps, clock, owner },
+          events,
+        )
   runtimes.push(runtime)
   return { runtime, lines, reasons }
 }

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { silentLog } from '../../../base/index.ts'
-import { Engine } from '../../../docker/index.ts'
+import { DockerClient } from '../../../docker/index.ts'
 import { ContainerLog } from './container-log.ts'
 
 test('the output of a container is read to its end, also if the log cannot be written', async () => {
@@ -17,7 +17,12 @@ test('the output of a container is read to its end, also if the log cannot be wr
   }).listen(socket)
   const warnings: string[] = []
   const log = { ...silentLog, warn: (_: object, sentence: string) => void warnings.push(sentence) }
-  const output = new ContainerLog(new Engine(socket), `${directory}/full/log`, `${directory}/time`, log)
+  const output = new ContainerLog(
+    new DockerClient(socket),
+    `${directory}/full/log`,
+    `${directory}/time`,
+    log,
+  )
   await output.follow('web', new AbortController().signal)
   expect(warnings).toEqual(['cannot write the log of a service; its lines are lost'])
   engine.close()

@@ -1,20 +1,20 @@
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { hasCode, type Log, messageOf } from '../../../base/index.ts'
-import { type Engine, LogDecoder, type LogFrame } from '../../../docker/index.ts'
+import { type DockerClient, LogDecoder, type LogFrame } from '../../../docker/index.ts'
 
 /**
  * Appends the output of a container to the service's log, where `LogTail` reads it. After a restart of the
  * agent or the engine, continues after the last line that is there.
  */
 export class ContainerLog {
-  readonly #engine: Engine
+  readonly #engine: DockerClient
   readonly #path: string
   /** The file with the engine's time of the last line that was appended. */
   readonly #timePath: string
   readonly #log: Log
   #hasFailed = false
 
-  constructor(engine: Engine, path: string, timePath: string, log: Log) {
+  constructor(engine: DockerClient, path: string, timePath: string, log: Log) {
     this.#engine = engine
     this.#path = path
     this.#timePath = timePath

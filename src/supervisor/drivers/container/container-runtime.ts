@@ -11,7 +11,7 @@ import {
 } from '../../../base/index.ts'
 import {
   Created,
-  type Engine,
+  type DockerClient,
   EngineError,
   InspectedContainer,
   InspectedExec,
@@ -68,7 +68,7 @@ export class ContainerRuntime implements Runtime {
   /** The service's name, or `NAME.2` for a second instance. */
   readonly #key: string
   readonly #paths: ServicePaths
-  readonly #engine: Engine
+  readonly #engine: DockerClient
   readonly #deps: Deps
   readonly #events: RuntimeEvents
   readonly #recordFile: RecordFile
@@ -85,7 +85,7 @@ export class ContainerRuntime implements Runtime {
     key: string,
     spec: ServiceSpec,
     paths: ServicePaths,
-    engine: Engine,
+    engine: DockerClient,
     deps: RuntimeDeps,
     events: RuntimeEvents,
   ) {
