@@ -249,7 +249,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Changes the configuration. Meanwhile, requests for old and new pools can wait at the door.
+   * Changes the configuration. Meanwhile, requests for old and new pools can wait in the request queue.
    */
   async #changeConfig(compiled: CompiledConfig, order: Order): Promise<Receipt | undefined> {
     const { requestQueue, reconciler } = this.#parts

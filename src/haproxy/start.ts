@@ -78,9 +78,9 @@ export async function startBalancer(
   else await writeFirstFile(control, reconciler, savedServers, log)
   await using scope = new Scope()
   const queryServingPools = servingPoolsQuery(socketPaths(config), clock)
-  // The door has the sockets where requests wait while a pool has no server.
+  // The request queue has the sockets where requests wait while a pool has no server.
   const requestQueue = new RequestQueue({ clock, log, queryServingPools })
-  scope.defer(() => door.stop())
+  scope.defer(() => requestQueue.stop())
   await requestQueue.setPools(queuedPools(config))
   await haproxyProcess.start(haproxySpec(config, haproxy.path), running?.pid)
   if (!wasHaproxyRunning) {
@@ -91,7 +91,7 @@ export async function startBalancer(
   const { version } = haproxy
   const parts = { control, reconciler, requestQueue, startProblem, version, wasHaproxyRunning }
   const balancer = new Balancer({ ...deps, ...parts })
-  scope.move() // `balancer.stop()` will stop the door and HAProxy
+  scope.move() // `balancer.stop()` will stop the request queue and HAProxy
   balancer.wake()
   return balancer
 }

@@ -21,7 +21,7 @@ export interface QueuedPool {
   readonly waitMsMax: number
   readonly requestsMax: number
   /**
-   * Undefined if the door cannot forward requests, because servers need TLS, HTTP/2 or the
+   * Undefined if the request queue cannot forward requests, because servers need TLS, HTTP/2 or the
    * PROXY protocol.
    */
   readonly forwardLimits: ForwardLimits | undefined
@@ -102,13 +102,13 @@ interface HeldRequest {
 }
 
 /**
- * The door is the `backup` server of each pool in HAProxy. Requests wait here while the pool has
- * no other server. When another one is up, the door answers 425, and HAProxy sends the request
+ * The request queue is the `backup` server of each pool in HAProxy. Requests wait here while the pool has
+ * no other server. When another one is up, the request queue answers 425, and HAProxy sends the request
  * again. A request gets a 503 with `Retry-After` if it waits too long, if too many wait, or if
  * it is too large for HAProxy to repeat.
  *
  * An old worker from before a reload does not know new servers. After a 425 it would only send
- * the request to the door again. So the door itself forwards such a request to a server of the
+ * the request to the request queue again. So the request queue itself forwards such a request to a server of the
  * new worker. If that server cannot be reached, the request continues to wait. If the server
  * closes the connection without an answer, a request with a safe method is repeated once.
  *
@@ -263,7 +263,7 @@ class Listener {
     const nowMs = this.#clock.nowMs()
     const due = [...this.waiting].filter(({ notBeforeMs }) => notBeforeMs <= nowMs)
     for (const held of due.slice(0, BATCH)) {
-      // Old workers do not know new servers, so the door itself forwards their requests.
+      // Old workers do not know new servers, so the request queue itself forwards their requests.
       if (this.#isFromOldWorker(held, worker)) this.#forwardOrAnswer(held, addresses)
       else this.#answer(held, 425) // the current worker sends it again
     }
