@@ -18,11 +18,12 @@ import {
 import { claimHost, listenForApi, startJournal, superviseServices } from './components/host.ts'
 import {
   announceContainers,
+  createDockerProvider,
   followLabelRoutes,
-  loadLabelRoutes,
   findContainers,
 } from './components/labels.ts'
 import { createAgent } from './components/lifecycle.ts'
+import { startProviders } from './components/providers.ts'
 import {
   endWithMainService,
   manageDeploys,
@@ -55,8 +56,9 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
 
   // The node.
   const node = await startGossip(host, journalWriter, supervisor, tags)
-  const routes = await loadLabelRoutes(node, containers)
-  const balancer = await startBalancer(node, { dashboard, containers, routes })
+  const docker = await createDockerProvider(node, containers)
+  const providers = await startProviders(node, [docker])
+  const balancer = await startBalancer(node, { dashboard, providers })
   const { balancing } = balancer
   announceServices(node)
   announceContainers(node, containers)
@@ -68,7 +70,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const drains = manageDrains(node, balancing)
   const deploys = manageDeploys(node)
   const agent = createAgent(node, { services, configuring })
-  followLabelRoutes(node, { routes, containers, configuring })
+  followLabelRoutes(node, { docker, configuring })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })
   await listenForRpc(node, agent)
   components.openApi(node.node, node.peers.askNode)

@@ -93,13 +93,14 @@ async function balancerReport(
         state,
       })),
       servers: [
-        ...pool.servers.map(({ name, ip, port, state, reason: why, slot }) => ({
+        ...pool.servers.map(({ name, ip, port, state, reason: why, slot, source }) => ({
           name,
           address: formatAddress({ ip, port }),
           state,
           reason: toSentence(why),
           sessions: openRequests?.(pool.name, formatAddress({ ip, port })),
           slot,
+          source,
           why,
           // Unlike `name`, `id` has the port even if the member has only one server in the pool.
           id: `${pool.name}/${memberOf({ name, port })}:${port}`,

@@ -1,3 +1,4 @@
+import type { ServiceSpec } from '../supervisor/index.ts'
 import type { CompleteSettings } from './complete.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import type { ProblemReporter } from './problems.ts'
@@ -63,6 +64,23 @@ export function checkRootPaths(
     for (const line of [command, finish?.command, release])
       checkWords(`services.${name}`, line, SET_USER, cwd)
   }
+}
+
+/**
+ * Says why root must not take servers from a file: the user of a service can change it.
+ * @returns undefined if no such user can, or if the agent is not root
+ */
+export function distrustOf(
+  path: string,
+  services: readonly Pick<ServiceSpec, 'name' | 'user' | 'image'>[],
+  world: Pick<ConfigWorld, 'writerOf'>,
+): string | undefined {
+  const processes = services.filter(({ image }) => image === undefined)
+  const users = [...new Set(processes.flatMap(({ user }) => user ?? []))]
+  const writer = users.length === 0 ? undefined : world.writerOf(path, users)
+  if (writer === undefined) return undefined
+  const { name } = processes.find(({ user }) => user === writer.user) ?? {}
+  return `user ${writer.user} of service ${name} can change ${writer.path}. So that service could send the pool's requests anywhere. ${MOVE}`
 }
 
 function agentCommands({

@@ -32,10 +32,12 @@ import {
   type Liveness,
   type MemberStates,
   NO_SITE_POOL,
+  type PoolLists,
   poolOf,
   type Reason,
   refusalOf,
   type Server,
+  type Source,
   type WantedServer,
 } from '../pool/index.ts'
 import { FileRepair, isNotRunning } from './apply/file-repair.ts'
@@ -60,6 +62,7 @@ export interface ServerStatus {
   readonly downs: number
   /** `unclaimed`: HAProxy has the server, but its member is unknown. */
   readonly liveness: Liveness | 'unclaimed'
+  readonly source?: Source | undefined
 }
 
 export interface BalancerStatus {
@@ -120,6 +123,8 @@ interface ServerListOptions {
   readonly joinedAtMs?: number | undefined
   /** All known members by name. Their state says why a server is no longer announced. */
   readonly members?: MemberStates
+  /** The pools that take servers from lists. */
+  readonly lists?: ReadonlyMap<string, PoolLists>
   /** Why the list may have changed, for the receipt. */
   readonly causes?: readonly Cause[]
 }
@@ -191,6 +196,7 @@ export class Balancer implements AsyncDisposable {
   setServers(servers: readonly WantedServer[], options: ServerListOptions = {}): void {
     const { reconciler } = this.#parts
     if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
+    reconciler.decisions.table.lists = options.lists ?? new Map()
     const valid = servers.slice(0, SERVERS_MAX).filter(server => this.#acceptServer(server))
     this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
     reconciler.setServers(valid, options.members, options.causes)
@@ -521,7 +527,7 @@ export class Balancer implements AsyncDisposable {
     const { decisions, layout } = this.#parts.reconciler
     const servers = decisions.table.all().filter(({ wanted }) => wanted.pool === pool)
     return servers.map(server => {
-      const { name, ip, port, weight } = server.wanted
+      const { name, ip, port, weight, source } = server.wanted
       const { targetState, reason } = server.decision
       const isDown = targetState === 'ready' && server.observed?.isUp !== true
       const problem = reason.code === 'unproven' ? decisions.probeProblemOf(server.key) : undefined
@@ -539,6 +545,7 @@ export class Balancer implements AsyncDisposable {
         },
         downs: server.downs,
         liveness: server.liveness,
+        source,
       }
     })
   }

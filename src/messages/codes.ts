@@ -119,7 +119,7 @@ export type GuestRefusal = { readonly member: string } & (
       | { readonly code: 'site-refused'; readonly problem: string }
     ))
   | {
-      readonly code: 'pool-closed' | 'server-is-frontend'
+      readonly code: 'pool-closed' | 'pool-without-ring' | 'server-is-frontend'
       readonly server: string
       readonly address: string
       readonly pool: string
@@ -131,6 +131,19 @@ export type GuestRefusal = { readonly member: string } & (
 export function isGuestRefusal(warning: Warning | undefined): warning is GuestRefusal {
   return warning !== undefined && 'member' in warning && ('site' in warning || 'server' in warning)
 }
+
+/** A problem with a list from which a pool takes servers, such as a file. */
+export type ListWarning = { readonly pool: string; readonly list: string } & (
+  | {
+      readonly code: 'list-unknown'
+      readonly problem: string
+      readonly forMs: number
+      /** The number of servers in the last good list, which stays in force. */
+      readonly kept: number
+    }
+  /** `refused`: these entries have not become servers. `ignored`: they have no effect. */
+  | { readonly code: 'list-refused' | 'list-ignored'; readonly entries: string }
+)
 
 /** Why some requests of a pool have ended early. */
 export interface RequestCause {
@@ -151,6 +164,7 @@ export interface RequestCause {
 /** A trouble that a part of the agent has noticed. A rule in `diagnostics` turns it into a finding. */
 export type Warning =
   | GuestRefusal
+  | ListWarning
   | SerfWarning
   | AddressWarning
   | CertificateMessage

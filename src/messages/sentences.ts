@@ -50,6 +50,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'unclaimed-last': 'no member announces it, but it is the last server of its pool',
   'unclaimed-leaves': ({ requests, lateMs }) =>
     say`no member announced it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
+  'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} can be used`,
+  listed: ({ list }) => say`listed in ${list}`,
+  'unlisted-waits':
+    'no provider of its pool lists it; it stays a while, because no other server takes traffic yet',
+  unlisted: ({ requests, lateMs }) =>
+    say`no provider of its pool lists it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   vanished: 'not in HAProxy any more',
   'no-pool': 'its pool is not in the configuration any more',
   'checks-pass': "HAProxy's checks pass again",
@@ -151,6 +157,14 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`container ${container} on ${member} gets no requests for ${site}: ${problem}. All other sites work`,
   'pool-closed': ({ address, member, pool }) =>
     say`the container at ${address} on ${member} gets no requests, because pool ${pool} is closed to labels. To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
+  'pool-without-ring': ({ server, pool }) =>
+    say`${server} is not taken into pool ${pool}, because the pool is closed to members. To open it, add ring: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
+  'list-unknown': ({ pool, list, problem, forMs, kept }) =>
+    say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays in force, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
+  'list-refused': ({ pool, list, entries }) =>
+    say`pool ${pool} uses ${list} without some of its entries: ${entries}`,
+  'list-ignored': ({ pool, list, entries }) =>
+    say`in ${list} of pool ${pool}, this has no effect: ${entries}`,
   'server-is-frontend': ({ server, pool, address }) =>
     say`${server} gets no requests for pool ${pool}, because ${address} is the balancer's own address. Give the application another port`,
   'member-unconfirmed': ({ member, address }) =>

@@ -1,6 +1,6 @@
 /**
  * Decides which servers should get traffic, and why. The decisions depend on the servers that
- * members announce, on their state in HAProxy and on the time. This module does no I/O.
+ * providers give, on their state in HAProxy and on the time. This module does no I/O.
  */
 export {
   DRAIN_RECORD,
@@ -18,9 +18,10 @@ export { type GuardChange, guardChanges, type GuardReport } from './guards.ts'
 export { matchesName, memberOf, type NamedServer, resolveServer, toNamedServer } from './names.ts'
 export type { TargetState } from './policy.ts'
 export type { Reason } from './reason.ts'
-export { type Decided, type MemberStates, ServerTable } from './server-table.ts'
+export { type Decided, type MemberStates, type PoolLists, ServerTable } from './server-table.ts'
 export {
   type Admin,
+  isListed,
   isPoolName,
   isServing,
   type Liveness,
@@ -33,6 +34,7 @@ export {
   type Server,
   SERVER_NAME,
   serverKey,
+  type Source,
   toTemplateServer,
   type WantedServer,
 } from './server.ts'

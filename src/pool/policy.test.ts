@@ -7,9 +7,18 @@ const wanted: WantedServer = {
   ...{ state: 'ready', liveness: 'alive' },
 }
 const at: DecisionContext = {
-  ...{ nowMs: 100_000, joinedAtMs: 0, drainTimeoutMs: 30_000, probesPlain: true, newOwner: undefined },
-  ...{ othersServing: 1, hasSuccessor: false, pauseUntilMs: undefined },
-  ...{ wasMemberKnown: true, halfClaimedAtMs: undefined },
+  nowMs: 100_000,
+  joinedAtMs: 0,
+  drainTimeoutMs: 30_000,
+  probesPlain: true,
+  newOwner: undefined,
+  othersServing: 1,
+  stayingServing: 1,
+  unreadList: undefined,
+  hasSuccessor: false,
+  pauseUntilMs: undefined,
+  wasMemberKnown: true,
+  halfClaimedAtMs: undefined,
 }
 
 const OUT_AS_DEAD = decisionOn({ liveness: 'failed', lastDownMs: 0 })

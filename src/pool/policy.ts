@@ -19,6 +19,10 @@ export interface DecisionContext {
   readonly newOwner: string | undefined
   /** Number of other servers in the pool that take traffic. */
   readonly othersServing: number
+  /** Number of servers in the pool that take traffic, and are not `unlisted`. */
+  readonly stayingServing: number
+  /** A list of the pool that has not been read yet. */
+  readonly unreadList: string | undefined
   /** The member has another server in the pool, which will take traffic soon. */
   readonly hasSuccessor: boolean
   /** This agent has seen the server's member in the cluster, perhaps long ago. */
@@ -52,6 +56,7 @@ const DETECTION_MS = 30_000
 /** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
 const HANDOVER_MS = 5_000
 const DRAIN_POLL_MS = 100
+const UNLISTED_POLL_MS = 250
 
 /** A failed member's server without checks is taken out after this many failed probes. */
 export const FAILED_PROBES_MAX = 2 // the default of `check.fall`
@@ -64,6 +69,7 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
   const { liveness } = server
   const isGone = server.wanted.agent === 'gone'
   if (liveness === 'alive' && !isGone) return decideAlive(server, context)
+  if (liveness === 'unlisted') return decideUnlisted(server, context)
   if (context.newOwner !== undefined) return remove({ code: 'replaced', by: context.newOwner })
   if (liveness === 'withdrawn') return decideWithdrawn(server, context)
   const isLast = isServing(server) && context.othersServing === 0
@@ -83,6 +89,8 @@ function decideAlive(server: Readonly<Server>, context: DecisionContext): Decisi
     const reason = { code: 'held-out', forMs: pauseUntilMs - nowMs } as const
     return { ...keep('drain', reason), recheckAtMs: pauseUntilMs }
   }
+  const list = wanted.source?.list
+  if (list !== undefined) return keep('ready', { code: 'listed', list })
   if (wanted.state === 'ready') return keep('ready', { code: 'announced' })
   return keep('ready', { code: isProven ? 'alive' : 'unchecked' })
 }
@@ -104,6 +112,20 @@ function decideWithdrawn(server: Readonly<Server>, context: DecisionContext): De
   if (!isOnlyOneServing || !context.hasSuccessor || context.nowMs >= dueMs)
     return remove({ code: 'withdrawn' })
   return { ...keep('ready', { code: 'moving' }), recheckAtMs: dueMs }
+}
+
+/**
+ * A list can replace all servers at once, and a pool can change its provider. Then the old servers stay
+ * until a new one takes traffic, or until the time is up. It is never up while a list is unread.
+ */
+function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Decision {
+  const { nowMs, stayingServing, unreadList } = context
+  if (server.observed === undefined) return remove({ code: 'unlisted', requests: undefined })
+  const isLeaving = server.drainingSinceMs !== undefined || server.wanted.state === 'draining'
+  const isDue = unreadList === undefined && nowMs >= server.livenessSinceMs + PATIENCE_MS
+  if (isLeaving || isDue || stayingServing > 0 || !isServing(server))
+    return drainAndRemove(server, context, 'unlisted')
+  return { ...keep('ready', { code: 'unlisted-waits' }), recheckAtMs: nowMs + UNLISTED_POLL_MS }
 }
 
 /**
@@ -134,15 +156,16 @@ function dead(code: 'failed-down' | 'failed-silent' | 'failed-unproven' | 'conta
 
 /**
  * Decides about a server in HAProxy that no member announces. It stays at least until this agent
- * has joined the cluster. If members have announced less than half of HAProxy's servers, the
+ * has joined the cluster and read the pool's lists. If members have announced less than half of HAProxy's servers, the
  * cluster may be split. Then the server stays while its checks pass. After a break a stranger may
  * have its address, so it goes at once.
  */
 function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): Decision {
-  const { nowMs, joinedAtMs, wasMemberKnown, halfClaimedAtMs, othersServing } = context
+  const { nowMs, joinedAtMs, wasMemberKnown, halfClaimedAtMs, othersServing, unreadList } = context
   if (server.drainingSinceMs !== undefined) return drainAndRemove(server, context, 'unclaimed-leaves')
   // A server that was drained when this agent started counts as not proven. It stays drained.
   const state = server.isProven ? 'ready' : 'drain'
+  if (unreadList !== undefined) return keep(state, { code: 'unclaimed-unread', list: unreadList })
   if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })
   const { downSinceMs, lastDownMs = Number.NEGATIVE_INFINITY, livenessSinceMs } = server
   if (downSinceMs !== undefined || lastDownMs >= livenessSinceMs)
@@ -159,7 +182,7 @@ function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): De
 function drainAndRemove(
   server: Readonly<Server>,
   { nowMs, drainTimeoutMs }: DecisionContext,
-  code: 'left' | 'unclaimed-leaves',
+  code: 'left' | 'unclaimed-leaves' | 'unlisted',
 ): Decision {
   const deadlineMs = (server.drainingSinceMs ?? nowMs) + drainTimeoutMs
   const requests = server.observed?.sessions

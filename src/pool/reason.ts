@@ -55,14 +55,21 @@ type Cause =
    * - `unclaimed-last`: no other server of the pool takes traffic
    */
   | { readonly code: 'unclaimed-unjoined' | 'unclaimed-unknown' | 'unclaimed-last' }
-  /** The server is drained, then removed, because its member left, or no member announces it. */
+  /** The server is drained, then removed, because its member left, or no provider has it. */
   | {
-      readonly code: 'left' | 'unclaimed-leaves'
+      readonly code: 'left' | 'unclaimed-leaves' | 'unlisted'
       /** How many requests the server still has, if known. */
       readonly requests: number | undefined
       /** The drain's time limit, if the drain has reached it. Journals contain this name. */
       readonly lateMs?: number
     }
+  /**
+   * - `listed`: the list has the server
+   * - `unclaimed-unread`: the server is in HAProxy, and stays because the list has not been read yet
+   */
+  | { readonly code: 'listed' | 'unclaimed-unread'; readonly list: string }
+  /** No provider of its pool has the server. It stays until another server takes traffic. */
+  | { readonly code: 'unlisted-waits' }
   /** Another member now has the server's address. */
   | { readonly code: 'replaced'; readonly by: string }
   /**

@@ -3,6 +3,7 @@ import { Guards } from './guards.ts'
 import { memberOf } from './names.ts'
 import { decide, type DecisionContext, FAILED_PROBES_MAX } from './policy.ts'
 import {
+  isListed,
   isServing,
   newServer,
   type ObservedServer,
@@ -14,8 +15,16 @@ import {
 /** Maps a member's name to its state, which tells why a server is no longer announced. */
 export type MemberStates = ReadonlyMap<string, 'alive' | 'failed' | 'left' | 'reaped'>
 
+/** Describes a pool that takes servers from lists, such as a file. */
+export interface PoolLists {
+  /** Members can have servers in the pool, too. */
+  readonly hasRing: boolean
+  /** Names a list that this agent has not read yet. */
+  readonly unread: string | undefined
+}
+
 /** A server in these states can only be removed, unless its member announces it again. */
-const FINAL_LIVENESS: ReadonlySet<string> = new Set(['left', 'withdrawn', 'reaped'])
+const FINAL_LIVENESS: ReadonlySet<string> = new Set(['left', 'withdrawn', 'reaped', 'unlisted'])
 
 export interface Decided {
   /** Copies, which the table does not change later. */
@@ -29,6 +38,8 @@ export interface Decided {
 /** Stores the state of all servers in the cluster and HAProxy, and decides which get traffic. */
 export class ServerTable {
   readonly guards = new Guards()
+  /** By pool. Other pools have only servers of members. */
+  lists: ReadonlyMap<string, PoolLists> = new Map()
   readonly #probesPlain: (pool: string) => boolean
   readonly #servers = new Map<string, Server>()
   /** Adopted servers whose `liveness` has always been `unclaimed`. */
@@ -52,6 +63,12 @@ export class ServerTable {
 
   snapshot(): Readonly<Server>[] {
     return this.all().map(server => ({ ...server }))
+  }
+
+  /** True if the pool has no members, and all its lists have been read. So all its servers are known. */
+  isFullyListed(pool: string): boolean {
+    const lists = this.lists.get(pool)
+    return lists !== undefined && !lists.hasRing && lists.unread === undefined
   }
 
   /** Adopts a server that a former agent has left in HAProxy or in a file. */
@@ -120,6 +137,10 @@ export class ServerTable {
     const owners = this.#aliveOwners()
     const membersWithNewServers = this.#membersWithNewServers()
     const serving = this.#count(isServing)
+    const staying = this.#count(
+      server =>
+        isServing(server) && server.liveness !== 'unlisted' && server.wanted.state !== 'draining',
+    )
     const pausesLeftByPool = this.#pausesMax()
     const removed: Server[] = []
     let recheckAtMs = Number.POSITIVE_INFINITY
@@ -132,6 +153,8 @@ export class ServerTable {
         probesPlain: this.#probesPlain(pool),
         newOwner: owner === name ? undefined : owner,
         othersServing: (serving.get(pool) ?? 0) - (wasServing ? 1 : 0),
+        stayingServing: staying.get(pool) ?? 0,
+        unreadList: this.lists.get(pool)?.unread,
         hasSuccessor: membersWithNewServers.has(poolMemberKey(server)),
         wasMemberKnown: !this.#neverClaimedKeys.has(server.key),
         halfClaimedAtMs: this.#halfClaimedAtMs,
@@ -198,7 +221,10 @@ export class ServerTable {
   #updateMissing(server: Server, members: MemberStates | undefined, nowMs: number): void {
     if (FINAL_LIVENESS.has(server.liveness)) return
     const { wanted } = server
-    const state = members?.get(wanted.name) ?? members?.get(memberOf(wanted))
+    if (isListed(wanted) || this.isFullyListed(wanted.pool))
+      return this.#setLiveness(server, 'unlisted', nowMs)
+    const state =
+      members?.get(wanted.name) ?? members?.get(memberOf(wanted)) ?? members?.get(wanted.host)
     this.#setLiveness(server, state === 'alive' ? 'withdrawn' : (state ?? 'unclaimed'), nowMs)
   }
 
@@ -216,13 +242,16 @@ export class ServerTable {
       const server = this.#servers.get(key)
       if (server?.liveness === 'unclaimed') continue
       this.#neverClaimedKeys.delete(key)
-      if (server === undefined) this.#adoptedCount-- // it was removed before a member claimed it
+      // Only the servers of members tell whether the cluster is split.
+      const isOfMember =
+        server !== undefined && server.liveness !== 'unlisted' && !isListed(server.wanted)
+      if (!isOfMember) this.#adoptedCount--
     }
   }
 
   /** Maps `ip:port` to the name of the server that an alive member has there, in any pool. */
   #aliveOwners(): Map<string, string> {
-    const alive = this.all().filter(({ liveness }) => liveness === 'alive')
+    const alive = this.all().filter(({ liveness, wanted }) => liveness === 'alive' && !isListed(wanted))
     return new Map(alive.map(({ endpoint, wanted }) => [endpoint, wanted.name]))
   }
 

@@ -6,16 +6,25 @@ import type { Reason } from './reason.ts'
 /**
  * The state of a server's member in the cluster. A `failed` member's server may still work, so
  * HAProxy's checks decide. `withdrawn`: the member is alive, but no longer announces the server.
- * `reaped`: the cluster has deleted the member.
+ * `reaped`: the cluster has deleted the member. A server without a member is `alive` while a
+ * list has it. `unlisted`: no provider of its pool has the server any more.
  */
-export type Liveness = 'alive' | 'failed' | 'left' | 'withdrawn' | 'reaped'
+export type Liveness = 'alive' | 'failed' | 'left' | 'withdrawn' | 'reaped' | 'unlisted'
 
-/** A server as its member announces it. A member can send anything: check it with `refusalOf`. */
+/** Says where a server comes from. */
+export interface Source {
+  /** For example `ring`, `docker` or `file`. */
+  readonly provider: string
+  /** Names the list for people, for example by the path of a file. Undefined if the server belongs to a member. */
+  readonly list?: string | undefined
+}
+
+/** A server as its provider gives it. A member or a list can say anything: check it with `refusalOf`. */
 export interface WantedServer {
   readonly pool: string
   /** The member's name, or `member:port` if the member has several servers in the pool. */
   readonly name: string
-  /** The member's name, never with a port. */
+  /** The member's name, or the host of a listed server. Never with a port. */
   readonly host: string
   readonly ip: string
   readonly port: number
@@ -34,6 +43,8 @@ export interface WantedServer {
   readonly agent?: 'answers' | 'silent' | 'gone' | undefined
   /** The server is a container that only its labels have put into the pool. */
   readonly isLabeled?: boolean | undefined
+  /** Undefined for a server that was found in HAProxy, until a provider has it. */
+  readonly source?: Source | undefined
 }
 
 /** HAProxy's administrative states of a server. */
@@ -119,6 +130,11 @@ export type TemplateServer = ReturnType<typeof toTemplateServer>
 export function toTemplateServer({ wanted, weight, decision: { targetState } }: Readonly<Server>) {
   const { pool, name, host, ip, port, state } = wanted
   return { pool, name, host, ip, port, weight, state, targetState }
+}
+
+/** True if the server comes from a list, not from a member. */
+export function isListed({ source }: Pick<WantedServer, 'source'>): boolean {
+  return source?.list !== undefined
 }
 
 /** Tells whether the server took traffic when HAProxy was last observed. */

@@ -1,12 +1,21 @@
 /**
- * providers: finds the servers of pools. Each folder is one source of servers.
+ * providers: tells a balancer which servers exist. A provider yields a whole list, or "unknown", and a
+ * provider that fails takes no server out of traffic. `provider.ts` has the interface. `Providers` runs all
+ * of one balancer. `routes/` decides which host names they get. Each other folder is one provider.
  */
-export { type Admission, admit, claimKey, isAdmitted } from './docker/admission.ts'
-export { ContainerWatcher, watchContainers } from './docker/container-watcher.ts'
-export { JsonFile } from './drivers/json-file.ts'
+import type { Starters } from './pool-providers.ts'
+
+/** The providers that a pool can name in `from`. Each is loaded only if it is used. */
+export const STARTERS: Starters = {}
+
+export { type ContainerWatcher, watchContainers } from './docker/container-watcher.ts'
+export { DockerProvider } from './docker/docker-provider.ts'
 export { followRoutes, routeWarnings } from './docker/follow-routes.ts'
-export { LABEL_POOL_PREFIX } from './docker/reading.ts'
-export { findRefusedRoutes } from './docker/refused-routes.ts'
-export { type RouteClaim, RouteClaims, routesTag } from './docker/route-claims.ts'
-export { MemberPings } from './gossip/member-pings.ts'
-export { livenessOf, ServerView } from './gossip/servers.ts'
+export { RouteClaims, routesTag } from './docker/route-claims.ts'
+export { JsonFile } from './drivers/json-file.ts'
+export { GossipProvider } from './gossip/gossip-provider.ts'
+export type { Listing, Provider, RouteSource } from './provider.ts'
+export { Providers } from './providers.ts'
+export { type Admission, admit, claimKey, isAdmitted } from './routes/admission.ts'
+export { findRefusedRoutes } from './routes/refused-routes.ts'
+export { LABEL_POOL_PREFIX, type RouteClaim } from './routes/route-group.ts'

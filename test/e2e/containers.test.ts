@@ -2,4 +2,5 @@
 import './containers/runtime.ts'
 import './containers/services.ts'
 import './containers/labels.ts'
+import './containers/provider.ts'
 import './containers/garbage.ts'

@@ -136,7 +136,7 @@ const order: Record<string, readonly string[]> = {
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],
   cluster: ['drivers', 'tags', 'peers', 'joining', '.'],
-  providers: ['drivers', '.', 'gossip', 'docker'],
+  providers: ['drivers', 'routes', '.', 'gossip', 'docker'],
   drain: ['drivers', '.'],
   diagnostics: ['findings', 'traffic', 'why', 'report'],
   agent: [

@@ -24,54 +24,44 @@ import type {
   WorkerCounters,
 } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
-import { memberOf, poolOf, toNamedServer, type WantedServer } from '../../pool/index.ts'
-import { type Engine, isMemberEvent, type Serf, type SerfEvent } from '../../serf/index.ts'
+import { poolOf, toNamedServer, type WantedServer } from '../../pool/index.ts'
+import type { Engine } from '../../serf/index.ts'
 import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
 import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
-import { mayHaveServers, type PeerQueries } from '../../cluster/index.ts'
+import type { PeerQueries } from '../../cluster/index.ts'
 import {
   type Admission,
   admit,
-  type RouteClaim,
   claimKey,
-  type ContainerWatcher,
   findRefusedRoutes,
   isAdmitted,
-  livenessOf,
-  MemberPings,
-  ServerView,
   LABEL_POOL_PREFIX,
-  type RouteClaims,
+  type Providers,
+  type RouteClaim,
+  type RouteSource,
 } from '../../providers/index.ts'
 import { copyAccessLog } from './copy-access-log.ts'
 import { EarlyEndReader, TrafficCounts, TrafficMeter } from '../../diagnostics/index.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
-import { type GuestRefusal, logWithSentences, toSentence } from '../../messages/index.ts'
+import { type GuestRefusal, type Warning, logWithSentences, toSentence } from '../../messages/index.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
-  /** Undefined without the setting `docker.discover`. */
-  readonly containers: ContainerWatcher | undefined
-  readonly routes: RouteClaims
+  readonly providers: Providers
   readonly serf: Engine
   readonly peers: PeerQueries
-  /** Undefined if a real Serf agent does the gossip. */
-  readonly gossip: Serf | undefined
   readonly supervisor: Supervisor
   readonly journalWriter: JournalWriter
 }
 
 interface BalancingDeps extends Omit<Deps, 'random'> {
-  readonly containers: ContainerWatcher | undefined
-  readonly routes: RouteClaims
+  readonly providers: Providers
   readonly serf: Engine
   readonly peers: PeerQueries
   readonly journal: Journal
   readonly balancer: Balancer
-  readonly view: ServerView
-  readonly pings: MemberPings | undefined
   readonly file: DrainsFile
   readonly countRequests: BalancerForDrains['countRequests']
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
@@ -87,10 +77,9 @@ export interface SettingsWithTemplate {
   readonly template?: string | undefined
 }
 
-const CAUSES_MAX = 32
 const REFUSALS_MAX = 20
 
-/** The balancer of this node. Its pools have the servers that members of the cluster announce. */
+/** The balancer of this node. Its pools have the servers that its providers give. */
 export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
@@ -107,9 +96,7 @@ export class Balancing implements BalancerForDrains {
   /** HAProxy's words about the routes that it refuses together with `#own`. */
   #refusedRoutes: ReadonlyMap<string, string> = new Map()
   #refusedServers: GuestRefusal[] = []
-  /** Changes of members since the last `updateServers`. */
-  #causes: Cause[] = []
-  #joinedAtMs: number | undefined
+  #invalidTagCount = 0
 
   constructor(
     config: AgentConfig,
@@ -133,33 +120,22 @@ export class Balancing implements BalancerForDrains {
     })
   }
 
-  /**
-   * Gives the balancer the servers of all members. This node counts as joined as soon as it sees
-   * another live member. Until then, HAProxy may have servers of members that are not known yet.
-   */
-  updateServers(): void {
-    const { serf, clock, balancer, view, containers, pings } = this.#deps
-    const cluster = serf.members()
-    const self = serf.local().name
-    const unpublished = containers?.unpublishedServers(self) ?? []
-    if (cluster.some(({ name, status }) => status === 'alive' && name !== self))
-      this.#joinedAtMs ??= clock.nowMs()
-    const members = new Map(cluster.map(member => [member.name, livenessOf(member)]))
+  /** Gives the balancer the servers of all providers. @param causes why they may have changed, for the receipt */
+  updateServers(causes: readonly Cause[] = []): void {
+    const { servers, ring, lists } = this.#deps.providers.list()
+    const members = new Map(ring?.members)
     // A server that no member announces can stay for ever, in case the ring is split. An operator knows better.
     for (const { server, pool, forced } of this.drains.active())
       if (forced && pool === undefined && !members.has(server)) members.set(server, 'left')
-    const options = { members, causes: this.#causes.splice(0), joinedAtMs: this.#joinedAtMs }
-    pings?.follow(cluster.filter(({ name, tags }) => name !== self && mayHaveServers(tags)))
-    const servers = this.#withdrawRefused(view.serversOf(cluster, unpublished)).map(server => {
-      return { ...server, agent: pings?.agentOf(server.host) }
-    })
-    balancer.setServers(this.drains.markDrained(servers), options)
+    this.#invalidTagCount = ring?.invalidTagCount ?? 0
+    const options = { members, lists, causes, joinedAtMs: ring?.joinedAtMs }
+    this.balancer.setServers(this.drains.markDrained(this.#withdrawRefused(servers)), options)
   }
 
-  /** Says which routes and servers this balancer does not take. */
-  warnings(): GuestRefusal[] {
-    const unconfirmed = this.#deps.pings?.warnings() ?? []
-    return [...unconfirmed, ...this.#admission.refusals, ...this.#refusedServers].slice(0, REFUSALS_MAX)
+  /** Says what is wrong with providers, and which routes and servers this balancer does not take. */
+  warnings(): Warning[] {
+    const refusals = [...this.#admission.refusals, ...this.#refusedServers]
+    return [...this.#deps.providers.warnings(), ...refusals].slice(0, REFUSALS_MAX)
   }
 
   #withdrawRefused(servers: readonly WantedServer[]): WantedServer[] {
@@ -188,14 +164,6 @@ export class Balancing implements BalancerForDrains {
     if (receipt.method !== 'reload' && receipt.changes.every(({ before }) => before !== null)) return
     const statistics = await this.serverStatistics().catch(() => []) // HAProxy may be ending
     this.#trafficCounts.recordStarts(receipt, statistics)
-  }
-
-  /** Stores the changes of members. The next receipt lists them as its causes. */
-  addMemberChanges(event: SerfEvent): void {
-    if (!isMemberEvent(event)) return
-    const seenBy = this.#deps.serf.local().name
-    const causes = event.members.map(({ name }) => ({ what: event.kind, member: name, seenBy }))
-    this.#causes = [...this.#causes, ...causes].slice(0, CAUSES_MAX)
   }
 
   /**
@@ -235,7 +203,7 @@ export class Balancing implements BalancerForDrains {
   }
 
   async #applyWithout(refused: ReadonlyMap<string, string>, next: SettingsWithTemplate, order: Order) {
-    const { balancer, view, routes, log } = this.#deps
+    const { balancer, providers, log } = this.#deps
     const admission = this.#admit(next, refused)
     const receipt = await balancer.apply(this.#configOf(next, admission), order)
     const logged = this.#admission.refusals.map(toSentence)
@@ -244,8 +212,10 @@ export class Balancing implements BalancerForDrains {
     this.#own = next.settings
     this.#admission = admission
     this.#refusedRoutes = refused
-    routes.remember(admission.hosts)
-    view.configure(admission.settings)
+    providers.routes.remember(admission.hosts)
+    const configured = providers.configure(admission.settings)
+    this.updateServers() // at once, so that no member enters a new pool that is closed to the ring
+    await configured
     this.updateServers()
     return receipt
   }
@@ -253,7 +223,7 @@ export class Balancing implements BalancerForDrains {
   /** With other settings, HAProxy may take a route that it has refused. */
   #refusedRoutesFor({ settings }: SettingsWithTemplate): ReadonlyMap<string, string> {
     if (JSON.stringify(settings) !== JSON.stringify(this.#own)) return new Map()
-    const keys = new Set(this.#deps.routes.claims.map(claimKey))
+    const keys = new Set(this.#deps.providers.routes.claims.map(claimKey))
     return new Map([...this.#refusedRoutes].filter(([key]) => keys.has(key)))
   }
 
@@ -269,9 +239,13 @@ export class Balancing implements BalancerForDrains {
   #admit(
     { settings }: SettingsWithTemplate,
     refusedByHaproxy: ReadonlyMap<string, string>,
-    claims: readonly RouteClaim[] = this.#deps.routes.claims,
+    claims: readonly RouteClaim[] = this.#deps.providers.routes.claims,
   ) {
-    return admit(settings, { ...guestsOf(this.#config, this.#deps.routes), claims, refusedByHaproxy })
+    return admit(settings, {
+      ...guestsOf(this.#config, this.#deps.providers.routes),
+      claims,
+      refusedByHaproxy,
+    })
   }
 
   /** The settings in force: those in the files, or those of a rollback. With the routes of containers. */
@@ -328,13 +302,12 @@ export class Balancing implements BalancerForDrains {
 
   /** Returns the status with operators' drains. `refused` also counts members' invalid tags. */
   status(): BalancerStatus {
-    const { balancer, view } = this.#deps
-    const status = balancer.status()
+    const status = this.balancer.status()
     const pools = status.pools.map(pool => ({
       ...pool,
       servers: pool.servers.map(server => this.#withDrainReason(pool.name, server)),
     }))
-    return { ...status, pools, refused: status.refused + view.invalidTagCount }
+    return { ...status, pools, refused: status.refused + this.#invalidTagCount }
   }
 
   #configOf(next: SettingsWithTemplate, { settings }: Admission<BalancerSettings>): BalancerConfig {
@@ -361,9 +334,10 @@ export async function startBalancing(
   signal?: AbortSignal,
 ): Promise<Balancing> {
   const haproxy = await import('../../haproxy/index.ts')
-  const { clock, serf, supervisor, journalWriter, containers, routes } = deps
-  const admission = admit(initial.settings, guestsOf(config, routes))
+  const { clock, serf, supervisor, journalWriter, providers } = deps
+  const admission = admit(initial.settings, guestsOf(config, providers.routes))
   const { settings } = admission
+  await providers.configure(settings)
   const ip = serf.local().ip
   const log = logWithSentences(componentLog(deps.log, 'balancer'))
   let balancer: Balancer | undefined // undefined when HAProxy prints its first lines
@@ -382,27 +356,14 @@ export async function startBalancing(
   scope.defer(balancer.onCheck(change => journalWriter.recordCheck(change)))
   scope.defer(balancer.onGuard(change => journalWriter.recordGuard(change)))
   const paths = haproxy.socketPaths(balancerConfig)
-  const memberlist = deps.gossip?.memberlist
-  const pings =
-    memberlist &&
-    new MemberPings({
-      clock,
-      log,
-      ping: (name, address) => memberlist.ping(name, address),
-      hasRingKey: memberlist.keyring !== undefined,
-    })
-  scope.defer(() => pings?.stop())
   const balancing = new Balancing(config, initial.settings, admission, {
     clock,
     log,
     serf,
     peers: deps.peers,
-    containers,
-    routes,
-    pings,
+    providers,
     balancer,
     journal: journalWriter.journal,
-    view: new ServerView(settings, ip, log),
     file: new DrainsFile(join(config.state_dir, 'drains.json')),
     countRequests: haproxy.requestCounter(paths, clock),
     serverStatistics: () => haproxy.serverStatistics(paths, clock),
@@ -413,15 +374,12 @@ export async function startBalancing(
   scope.defer(balancer.onReceipt(receipt => void balancing.recordStarts(receipt)))
   await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained
   scope.defer(balancing.drains.start())
-  scope.defer(serf.onEvent(event => balancing.addMemberChanges(event)))
-  scope.defer(serf.onChange(() => balancing.updateServers()))
-  if (pings !== undefined) scope.defer(pings.onChange(() => balancing.updateServers()))
+  scope.defer(providers.onChange(causes => balancing.updateServers(causes)))
   scope.defer(
     balancer.onCheck(({ pool, server, address, after }) => {
-      if (after === 'down') pings?.doubt(memberOf(toNamedServer(pool, server, address)))
+      if (after === 'down') providers.doubt(toNamedServer(pool, server, address))
     }),
   )
-  if (containers !== undefined) scope.defer(containers.onChange(() => balancing.updateServers()))
   const copyDeps = {
     ...{ clock, log, supervisor, balancer, isLogNew },
     target: () => balancing.settings().access_log,
@@ -433,7 +391,7 @@ export async function startBalancing(
   return balancing
 }
 
-function guestsOf({ node, dashboard }: AgentConfig, { claims, formerHosts }: RouteClaims) {
+function guestsOf({ node, dashboard }: AgentConfig, { claims, formerHosts }: RouteSource) {
   const refusedByHaproxy = new Map<string, string>()
   return { self: node.name, dashboardHost: dashboard.host, claims, formerHosts, refusedByHaproxy }
 }

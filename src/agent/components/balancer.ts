@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import type { Certificates } from '../../acme/index.ts'
 import { componentLog } from '../../base/index.ts'
 import type { CertificateMessage } from '../../messages/index.ts'
-import type { ContainerWatcher, RouteClaims } from '../../providers/index.ts'
+import type { Providers } from '../../providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { Generations } from '../apply/generations.ts'
 import { type Balancing, checkBalancing, startBalancing } from '../balancer/balancing.ts'
@@ -27,21 +27,19 @@ export function checkBalancer({ config, clock, log }: HostContext): Promise<void
 /** Starts or adopts HAProxy, with its certificates, if this node is a balancer. */
 export async function startBalancer(
   node: NodeContext,
-  parts: {
-    dashboard: Dashboard
-    containers: ContainerWatcher | undefined
-    routes: RouteClaims
-  },
+  parts: { dashboard: Dashboard; providers: Providers | undefined },
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
-  const { dashboard, containers, routes } = parts
+  const { dashboard, providers } = parts
   const { askBalancer } = node.peers
   const generations = new Generations(join(config.state_dir, 'generations'), node)
   const inForce = config.balancer && (await generations.load(config.balancer))
   const certificates =
     inForce && (await startCertificates(config, inForce.settings, { ...node, askBalancer }, scope))
   const balancing =
-    inForce && (await startBalancing(config, inForce, { ...node, containers, routes }, scope, signal))
+    inForce &&
+    providers &&
+    (await startBalancing(config, inForce, { ...node, providers }, scope, signal))
   if (balancing !== undefined) await dashboard.listenForHaproxy()
   // Not while a rollback is in force, because `record` would end it.
   if (config.balancer && !generations.rolledBackTo) await generations.record(config.balancer, 'start')

@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import type { NodeTags } from '../../cluster/index.ts'
 import {
   type ContainerWatcher,
+  DockerProvider,
   followRoutes,
   RouteClaims,
   JsonFile,
@@ -24,16 +25,16 @@ export async function findContainers(
   return containers
 }
 
-/** Loads the routes that labels have asked for before this start. */
-export async function loadLabelRoutes(
+/** Makes the provider for containers with labels. It begins with the routes of the previous agent. */
+export async function createDockerProvider(
   node: NodeContext,
   containers: ContainerWatcher | undefined,
-): Promise<RouteClaims> {
+): Promise<DockerProvider> {
   const { config, log } = node
   const routes = new RouteClaims(new JsonFile(join(config.state_dir, 'routes.json')), log)
   if (config.balancer !== undefined) await routes.load()
   if (containers === undefined) routes.set(node.node)
-  return routes
+  return new DockerProvider(node.node, containers, routes)
 }
 
 /** Tells the balancers of other hosts about this host's containers. */
@@ -60,13 +61,10 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
 /** Changes this node's balancer, if it has one, when labels ask for other routes. */
 export function followLabelRoutes(
   node: NodeContext,
-  parts: {
-    routes: RouteClaims
-    containers: ContainerWatcher | undefined
-    configuring: Configuring
-  },
+  { docker, configuring }: { docker: DockerProvider; configuring: Configuring },
 ): void {
   if (node.config.balancer === undefined) return
   const askNode = node.keyring && node.peers.askNode
-  followRoutes(parts.routes, { ...node, ...parts, askNode }, node.scope)
+  const { routes, containers } = docker
+  followRoutes(routes, { ...node, containers, configuring, askNode }, node.scope)
 }

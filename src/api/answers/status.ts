@@ -24,6 +24,15 @@ export const ServerReport = z.object({
   state: text,
   reason: text,
   why: Why.optional().describe('`reason` as a code.'),
+  source: z
+    .object({
+      provider: text.describe('For example `ring`, `docker` or `file`.'),
+      list: text.optional().describe('For a server without a member: the file, for example.'),
+    })
+    .optional()
+    .describe(
+      'Where the server comes from. Missing if it was found in HAProxy, and no provider has it.',
+    ),
   slot: text.optional().describe("The server's name in HAProxy, if the template uses `slots`."),
   sessions: integer.optional(),
   id: text.optional().describe('Pool, member and port, for example `web/web-2:3000`.'),

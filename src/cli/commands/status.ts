@@ -86,13 +86,16 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
     const seconds = Math.round(worker.ageMs / 1_000)
     parts.push(`old worker pid ${worker.pid}: ${worker.sessions} connections, started ${seconds} s ago`)
   }
+  // If all servers belong to members, the column FROM would say nothing.
+  const hasLists = pools.some(({ servers }) => servers.some(({ source }) => source?.list !== undefined))
+  const from = (text = '-') => (hasLists ? [text] : [])
   const rows = pools.flatMap(({ name: pool, servers, staticServers = [] }) => {
     if (servers.length + staticServers.length === 0)
-      return [[pool, '-', '-', 'empty', '-', 'no member serves this pool']]
+      return [[pool, '-', '-', 'empty', '-', ...from(), 'no member serves this pool']]
     const reason = 'in the template; no member has this address'
     const all = [
       ...servers,
-      ...staticServers.map(server => ({ ...server, reason, sessions: undefined })),
+      ...staticServers.map(server => ({ ...server, reason, sessions: undefined, source: undefined })),
     ]
     return all.map(one => [
       pool,
@@ -100,10 +103,16 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
       one.address,
       one.state,
       String(one.sessions ?? '-'),
+      ...from(one.source?.provider),
       one.reason,
     ])
   })
-  parts.push(formatTable([['POOL', 'SERVER', 'ADDRESS', 'STATE', 'SESSIONS', 'REASON'], ...rows]))
+  parts.push(
+    formatTable([
+      ['POOL', 'SERVER', 'ADDRESS', 'STATE', 'SESSIONS', ...from('FROM'), 'REASON'],
+      ...rows,
+    ]),
+  )
   for (const { name, retries = 0, waiting = 0 } of pools) {
     if (waiting > 0) parts.push(`pool ${name}: ${waiting} requests wait for a server`)
     if (retries > 0)

@@ -1,7 +1,7 @@
 /** Groups facts into cases, and answers the questions about a case that rules and sentences share. */
 import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
 import { unreadyPoolsIn, poolsIn } from '../../cluster/index.ts'
-import { type GuardReport, memberOf, toNamedServer } from '../../pool/index.ts'
+import { type GuardReport, isListed, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import type { DrainFacts, Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
 
@@ -54,7 +54,8 @@ export function makeCases(facts: Facts): Case[] {
     return { facts, name, server, member, service, drain, warning, guard }
   }
   const serverCases = servers.map(server => {
-    const memberName = memberNameOf(server)
+    // The host of a listed server can have the name of a member, but that member does not announce it.
+    const memberName = isListed(server) ? '' : memberNameOf(server)
     const service = services.find(
       ({ node, pool, port }) =>
         node === memberName &&
@@ -84,14 +85,16 @@ export function poolsOf({ server, service, member }: Case): string[] {
 
 /** True if a record or a drain with this name is about the case's server or member. */
 function isAbout(name: unknown, { server, member }: Pick<Case, 'server' | 'member'>): boolean {
-  return name !== undefined && [server?.name, server?.address, member?.name].includes(name as string)
+  const names = [server?.name, server?.address, server && memberNameOf(server), member?.name]
+  return name !== undefined && names.includes(name as string)
 }
 
-/** Returns the pool from which the server was removed last, and the time. */
+/** Returns the pool from which the server was removed last, the time, and the code of the reason. */
 export function lastRemoval({ facts, name }: Case) {
   for (const record of facts.records.toReversed()) {
     const removal = changesIn(record).findLast(({ server, after }) => server === name && after === null)
-    if (removal !== undefined) return { pool: removal['pool'] as string | undefined, at: record.at }
+    if (removal !== undefined)
+      return { pool: removal['pool'] as string | undefined, at: record.at, why: removal.why?.code }
   }
   return undefined
 }

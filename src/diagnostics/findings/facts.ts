@@ -18,7 +18,7 @@ import {
   text,
 } from '../../codec/index.ts'
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
-import type { GuardReport, Reason } from '../../pool/index.ts'
+import type { GuardReport, Reason, Source } from '../../pool/index.ts'
 import type { ServiceReason } from '../../supervisor/index.ts'
 import type { Endpoint } from '../../cluster/index.ts'
 import type { BalancerProblem, Warning } from '../../messages/index.ts'
@@ -141,6 +141,8 @@ export type ServerFacts = RowOf<typeof SERVER> & {
   readonly balancer: string
   /** The name in HAProxy, such as `slot1`, if the template uses slots. */
   readonly slot?: string | undefined
+  /** Only this node's own balancer tells it. */
+  readonly source?: Source | undefined
   /** The server's last requests on this balancer. */
   readonly recent?: { readonly requests: number; readonly failed: number } | undefined
 }

@@ -10,6 +10,7 @@ import { type Finding, makeFinding, sentenceOf } from './finding.ts'
 import {
   isHaproxyDown,
   isServing,
+  LIST_RULES,
   NODE_MINOR_RULES,
   NODE_RULES,
   POOL_RULES,
@@ -26,7 +27,21 @@ export function findingsOf(facts: Facts): Finding[] {
   if (searchTerm === undefined || isAboutNode(facts)) return nodeFindings(facts, poolFindings, cases)
   // If a service of this host and a pool have the same name, the user means the service.
   const matching = isAboutService ? [] : poolFindings.filter(({ about }) => about.name === searchTerm)
-  return withoutDuplicates([...matching, ...worstFirst(cases.map(caseFindings))])
+  return withoutDuplicates([
+    ...matching,
+    ...worstFirst(cases.map(caseFindings)),
+    ...listFindings(facts),
+  ])
+}
+
+/** Finds the problems with the lists of the pools that the question is about. */
+function listFindings(facts: Facts): Finding[] {
+  const pools = new Set([facts.searchTerm, ...facts.servers.map(({ pool }) => pool)])
+  return facts.cluster.warnings.flatMap(warning =>
+    'list' in warning && pools.has(warning.pool)
+      ? applyRules(LIST_RULES, { facts, name: warning.pool, warning })
+      : [],
+  )
 }
 
 /** Finds servers that their pools lack, because the service is not ready. */
@@ -110,6 +125,7 @@ function nameIn(warning: Warning): string | undefined {
   if (isGuestRefusal(warning)) return 'site' in warning ? warning.site : warning.server
   if (warning.code === 'requests-fail' || warning.code === 'requests-queue' || 'requests' in warning)
     return warning.pool
+  if ('list' in warning) return warning.pool
   if (warning.code === 'other-balancer') return warning.balancer
   if (warning.code === 'name-claimed') return warning.name
   if (warning.code === 'container-labels') return warning.container
@@ -126,6 +142,7 @@ function poolFinding(facts: Facts, pool: PoolFacts, cases: readonly Case[]): Fin
     pool: { ...pool, servers: pool.servers + missingServers(inPool).length },
     worstServer: worst && { severity: worst.severity, sentence: sentenceOf(worst) },
     hasMembers: inPool.length > 0,
+    warning: facts.cluster.warnings.find(warning => 'list' in warning && warning.pool === pool.name),
   }
   const finding = applyRules(POOL_RULES, about)[0] as Finding // the last rule always applies
   return { ...finding, worstServer: worst }

@@ -93,8 +93,9 @@ const isReady = ({ server }: Case) => server?.state === 'ready'
 const isLeaving = ({ server }: Case) => server?.state === 'drain' || server?.state === 'maint'
 /** True if the server is drained for a while, because it failed too often. */
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'held-out'
-/** True if no member announces the server. */
-const isUnclaimed = ({ server }: Case) => server?.why?.startsWith('unclaimed') === true
+/** True if no member announces the server. A list that is unread has its own finding. */
+const isUnclaimed = ({ server }: Case) =>
+  server?.why?.startsWith('unclaimed') === true && server.why !== 'unclaimed-unread'
 /** True if HAProxy has the server, and it is not in maintenance. */
 const isPlaced = ({ server }: Case) => server?.status !== undefined && haproxyState(server) !== 'maint'
 /** True if the server is still down, but its last check did not fail. */
@@ -203,6 +204,13 @@ export const NODE_RULES: readonly Rule[] = [
   ['rolled-back', hasWarning('rolled-back')],
 ]
 
+/** Rules for the lists from which a pool takes servers. */
+export const LIST_RULES: readonly Rule[] = [
+  ['list-unknown', hasWarning('list-unknown')],
+  ['list-refused', hasWarning('list-refused')],
+  ['list-ignored', hasWarning('list-ignored')],
+]
+
 /** Minor problems of this node. They are listed after the problems of servers. */
 export const NODE_MINOR_RULES: readonly Rule[] = [
   ['requests-queue', hasWarning('requests-queue')],
@@ -215,6 +223,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['answer-refused', hasWarning('answer-refused')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
+  ...LIST_RULES,
   ['guest-refused', c => isGuestRefusal(c.warning)],
   ['container-labels', hasWarning('container-labels', 'sites-without-key')],
   ['stranger-packets', hasWarning('stranger-packets')],

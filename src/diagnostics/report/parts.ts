@@ -94,7 +94,8 @@ function stateOf({ server, drain }: Case): ReportServer['state'] {
   return server?.state === 'drain' && server.why !== 'held-out' ? 'draining' : 'out'
 }
 
-function whyUnreachable({ member, facts }: Case, canAskOthers: boolean): string | undefined {
+function whyUnreachable({ server, member, facts }: Case, canAskOthers: boolean): string | undefined {
+  if (server?.source?.list !== undefined) return `It has no agent. It comes from ${server.source.list}.`
   if (member?.status !== 'alive') return 'Its agent does not answer.'
   if (member.endpoints.some(({ state }) => state === 'plain'))
     return 'It is a plain Serf member, without Muster.'

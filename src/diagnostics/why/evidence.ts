@@ -103,6 +103,7 @@ function serverEvidence(server: ServerFacts): WhyEvidence[] {
     sinceMs: statusAgeMs,
     weight,
     haproxyWeight,
+    listedIn: server.source?.list,
     timesDown: downs,
     check: check?.status,
     checkCode: check?.code,

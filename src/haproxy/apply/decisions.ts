@@ -122,7 +122,7 @@ export class Decisions {
   /** The next decision needs `show stat`, for the guards or for a server that leaves. */
   get needsStatistics(): boolean {
     const isLeaving = ({ liveness, drainingSinceMs }: Server) =>
-      liveness === 'left' || drainingSinceMs !== undefined
+      liveness === 'left' || liveness === 'unlisted' || drainingSinceMs !== undefined
     return this.table.guards.isSampleDue(this.#deps.clock.nowMs()) || this.table.all().some(isLeaving)
   }
 
@@ -136,7 +136,10 @@ export class Decisions {
     this.#isStale = false
     this.#observe(observed)
     if (this.#areMembersUnknown) {
-      if (this.joinedAtMs === undefined) return undefined
+      const needsMembers = Object.keys(this.#layout.config.pools).some(
+        pool => !this.table.isFullyListed(pool),
+      )
+      if (this.joinedAtMs === undefined && needsMembers) return undefined
       this.#areMembersUnknown = false
       for (const server of this.table.all()) server.isProven ||= isServing(server) // needs no probe
     }

@@ -19,6 +19,7 @@ import {
   orNull,
   unquotedPath,
 } from '../../base/schema.ts'
+import { from } from '../../pool/schema.ts'
 import { SECTIONS } from './sections.ts'
 
 const mode = z.enum(['http', 'tcp'], 'takes http or tcp')
@@ -91,8 +92,15 @@ const BALANCE =
 
 /** A pool of servers for the same requests. */
 const pool = settings({
+  from: orNull(from).describe(
+    'Where the servers come from ([providers.md](providers.md)). Default: the ring.',
+  ),
   // A member can set another port with the tag `port`.
-  port: port.default(3000).describe("The application's port on members that run Serf, not Muster."),
+  port: port
+    .default(3000)
+    .describe(
+      "The application's port on members that run Serf, not Muster, and of listed servers without one.",
+    ),
   balance: line
     .regex(
       BALANCE,
@@ -389,6 +397,11 @@ export const balancer = balancerSettings.transform((given, context) => {
   checkAddresses(frontends, report)
   if (given.plain_pool !== undefined) checkName('pool', ['plain_pool'], given.plain_pool, names, report)
   for (const name of given.labels.pools) checkName('pool', ['labels', 'pools'], name, names, report)
+  for (const name of given.labels.pools.filter(name => pools[name]?.from?.ring === false))
+    report(
+      ['labels', 'pools'],
+      `containers can enter pool ${name} only with "ring: true" in its "from"`,
+    )
   for (const name of Object.keys(given.extra.pools))
     checkName('pool', ['extra', 'pools', name], name, names, report)
   for (const name of Object.keys(given.extra.frontends))

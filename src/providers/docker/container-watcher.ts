@@ -25,7 +25,8 @@ import type { AgentConfig } from '../../config/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import { readContainer } from './read-container.ts'
 import type { LabeledServer, LabelProblem, Reading } from './reading.ts'
-import { type RouteGroup, routeGroupsOf } from './route-claims.ts'
+import type { RouteGroup } from '../routes/route-group.ts'
+import { routeGroupsOf } from './route-claims.ts'
 
 /** Finds what events have not told. */
 const LOOK_AT_LEAST_EVERY_MS = 60_000
@@ -156,8 +157,12 @@ export class ContainerWatcher {
     return published.map(({ pool, hostPort, weight = 1 }) => ({ pool, port: hostPort, weight }))
   }
 
-  /** Returns the ready servers that only this host reaches, for its balancer. @param host this node */
-  unpublishedServers(host: string): WantedServer[] {
+  /**
+   * Returns the ready servers that only this host reaches, for its balancer. Undefined: the engine has not answered yet.
+   * @param host this node
+   */
+  unpublishedServers(host: string): WantedServer[] | undefined {
+    if (!this.#hasLooked) return undefined
     const unpublished = this.#servers().filter(({ isPublished }) => !isPublished)
     return unpublished.map(({ pool, container, ip, hostPort, weight = 1 }) => {
       const address = { ip, port: hostPort }

@@ -8,10 +8,10 @@ import {
   listOf,
   poolNameFor,
   type Reading,
-  LABEL_POOL_PREFIX,
   toNumber,
   whyPortIsNeeded,
 } from './reading.ts'
+import { LABEL_POOL_PREFIX } from '../routes/route-group.ts'
 
 const LABELS = ['pool', 'port', 'weight', 'host', 'path'].map(name => `muster.${name}`)
 

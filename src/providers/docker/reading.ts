@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import { isPoolName } from '../../pool/index.ts'
+import { LABEL_POOL_PREFIX, routeKey } from '../routes/route-group.ts'
 
 /** The input for readers of labels and variables. It stays the same until the container is removed. */
 export interface ContainerFacts {
@@ -82,9 +83,6 @@ export function toNumber(text: string, min: number, max: number): number | undef
   return number >= min && number <= max ? number : undefined
 }
 
-/** Begins the names of the pools that labels make. */
-export const LABEL_POOL_PREFIX = 'site_'
-
 /**
  * Names the pool for these requests: `site_shop_example_org`, or `site_shop__1f0c33a7`. So containers
  * share a pool only if they ask for the same requests. The name is short, because a member's tags are.
@@ -101,11 +99,6 @@ export function poolNameFor(routes: readonly LabeledRoute[], service?: string): 
     .update(JSON.stringify([service, keys]))
     .digest('hex')
   return `${LABEL_POOL_PREFIX}${word}__${hash.slice(0, 8)}` // no host name has two dots in a row
-}
-
-/** Returns for example `example.org/api`. */
-export function routeKey({ host, path = '' }: LabeledRoute): string {
-  return host + path.replace(/\/+$/, '')
 }
 
 /** Returns the port for a container that names none. */

@@ -5,7 +5,7 @@ import { balancer } from '../../haproxy/config/schema.ts'
 import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
 import type { JsonFile } from '../drivers/json-file.ts'
 import { toSentence } from '../../messages/to-sentence.ts'
-import { admit, isAdmitted } from './admission.ts'
+import { admit, isAdmitted } from '../routes/admission.ts'
 import { readContainer } from './read-container.ts'
 import { RouteClaims, routeGroupsOf } from './route-claims.ts'
 

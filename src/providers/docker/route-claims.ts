@@ -2,35 +2,16 @@ import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { groupBy, Listeners, type Log, messageOf } from '../../base/index.ts'
 import type { JsonFile } from '../drivers/json-file.ts'
-import { type Reading, routeKey } from './reading.ts'
-
-/** The limit for one member, and for the routes that a balancer takes from all members. */
-export const ROUTES_MAX = 500
-const SETTINGS_CHARS_MAX = 1_000
-
-/** Text of another member gets into sentences, so it has no spaces or control characters. */
-const word = z.string().regex(/^[!-~]{1,260}$/)
-
-/** Requests that the containers of one pool ask for. Agents send this to balancers, which also save it. */
-const RouteGroup = z.object({
-  /** The oldest of the containers. */
-  container: word,
-  /** Undefined: the container cannot take these requests, and no other site may get them. */
-  pool: word.optional(),
-  routes: z.array(z.object({ host: word, path: word.optional() })),
-  /** Settings of the pool, written as in `muster.yaml`. */
-  settings: z.looseObject({}).refine(given => JSON.stringify(given).length <= SETTINGS_CHARS_MAX),
-})
-export type RouteGroup = z.output<typeof RouteGroup>
-
-const RouteGroups = z
-  .array(RouteGroup)
-  .max(ROUTES_MAX)
-  .refine(groups => groups.flatMap(({ routes }) => routes).length <= ROUTES_MAX)
-
-/** A group, and the member that has its containers. */
-const RouteClaim = RouteGroup.extend({ member: z.string() })
-export type RouteClaim = z.output<typeof RouteClaim>
+import type { RouteSource } from '../provider.ts'
+import {
+  groupKey,
+  RouteClaim,
+  RouteGroup,
+  RouteGroups,
+  ROUTES_MAX,
+  word,
+} from '../routes/route-group.ts'
+import type { Reading } from './reading.ts'
 
 const Saved = z.object({ claims: z.array(RouteClaim), formerHosts: z.array(word) })
 
@@ -51,11 +32,6 @@ export function routeGroupsOf(containers: readonly { name: string; reading: Read
   return [...groups.values()]
 }
 
-/** Containers with the same key are replicas of each other, on whichever member they run. */
-export function groupKey({ pool = '', routes }: RouteGroup): string {
-  return [pool, ...routes.map(routeKey).sort()].join(' ')
-}
-
 /** Returns the value of the tag that tells balancers to ask for new routes. `?`: they keep what they have. */
 export function routesTag(groups: readonly RouteGroup[] | undefined): string | undefined {
   if (groups === undefined) return '?'
@@ -65,7 +41,7 @@ export function routesTag(groups: readonly RouteGroup[] | undefined): string | u
 }
 
 /** The routes that labels on all members ask for, in the order in which this balancer has learned them. */
-export class RouteClaims {
+export class RouteClaims implements RouteSource {
   readonly #file: JsonFile
   readonly #log: Log
   readonly #changes: Listeners

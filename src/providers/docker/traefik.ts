@@ -9,10 +9,10 @@ import {
   NOTHING,
   poolNameFor,
   type Reading,
-  routeKey,
   toNumber,
   whyPortIsNeeded,
 } from './reading.ts'
+import { routeKey } from '../routes/route-group.ts'
 import { readRule, RuleError } from './traefik-rule.ts'
 
 const ROUTERS = 'traefik.http.routers.'

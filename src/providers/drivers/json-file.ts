@@ -1,6 +1,6 @@
 import { hasCode, JobQueue, readRegularFile, writeFileAtomic } from '../../base/index.ts'
 
-const FILE_BYTES_MAX = 4 * 2 ** 20
+const FILE_BYTES_MAX = 16 * 2 ** 20
 
 /** Keeps a value for the agent's next start. */
 export class JsonFile {
@@ -19,6 +19,11 @@ export class JsonFile {
       if (hasCode(failure, 'ENOENT')) return undefined
       throw failure
     }
+  }
+
+  /** Resolves when all writes so far have ended. */
+  whenWritten(): Promise<void> {
+    return this.#writes.run(() => Promise.resolve())
   }
 
   /** @throws the system's error. Then the file is unchanged */

@@ -50,24 +50,19 @@ export class ServerView {
   /**
    * Returns all servers that members announce or have withdrawn, with the state of their
    * members. The servers of a reaped member are returned once more, then forgotten.
-   * @param unannounced servers of this host that only its own balancer reaches
    */
-  serversOf(members: readonly SerfMember[], unannounced: readonly WantedServer[] = []): WantedServer[] {
+  serversOf(members: readonly SerfMember[]): WantedServer[] {
     const names = new Set(members.map(member => member.name))
     const reaped = [...this.#serversByMember].filter(([name]) => !names.has(name))
     const reapedServers = reaped.flatMap(([, servers]) =>
       [...servers.values()].map(server => ({ ...server, liveness: 'reaped' as const })),
     )
     for (const [name] of reaped) this.#serversByMember.delete(name)
-    const serversOfMember = (member: SerfMember) => {
-      const others = unannounced.filter(({ host }) => host === member.name)
-      return this.#serversOfMember(member, [...this.#readTags(member), ...others])
-    }
-    return [...reapedServers, ...members.flatMap(serversOfMember)]
+    return [...reapedServers, ...members.flatMap(member => this.#serversOfMember(member))]
   }
 
-  #serversOfMember(member: SerfMember, current: readonly WantedServer[]): WantedServer[] {
-    const announced = new Map(current.map(server => [keyOf(server), server]))
+  #serversOfMember(member: SerfMember): WantedServer[] {
+    const announced = new Map(this.#readTags(member).map(server => [keyOf(server), server]))
     const before = this.#serversByMember.get(member.name)
     const liveness = member.status === 'left' ? 'left' : 'withdrawn'
     const withdrawn = [...(before ?? [])]

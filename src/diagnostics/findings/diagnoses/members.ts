@@ -58,7 +58,7 @@ export const MEMBER_DIAGNOSES = {
   gone: {
     severity: 'wrong',
     sentence: about =>
-      say`${about.name} is not in the ring any more; its last record is from ${ago(about, lastProofOfExistence(about.facts)?.at)}; to see it: muster history ${about.name}`,
+      say`${about.name} is not ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the ring'} any more; its last record is from ${ago(about, lastProofOfExistence(about.facts)?.at)}; to see it: muster history ${about.name}`,
   },
 
   // failures

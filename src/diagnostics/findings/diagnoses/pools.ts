@@ -26,6 +26,18 @@ export const POOL_DIAGNOSES = {
     headline: ofPool(has('no server')),
   },
 
+  'list-unknown': {
+    severity: 'wrong',
+    sentence: warningSentence,
+    headline: ofPool(has('no usable list of servers')),
+  },
+  'list-refused': {
+    severity: 'wrong',
+    sentence: warningSentence,
+    headline: ofPool(has('unusable entries')),
+  },
+  'list-ignored': { severity: 'wished', sentence: warningSentence },
+
   'requests-fail': {
     severity: 'wrong',
     isVague: true,
@@ -73,8 +85,9 @@ function onOtherBalancer({ pool, facts }: Case): string {
   return pool?.balancer === facts.node ? '' : ifKnown` on ${pool?.balancer}`
 }
 
-function serverProblem({ worstServer, hasMembers, pool }: Case): string {
+function serverProblem({ worstServer, hasMembers, pool, warning }: Case): string {
   if (worstServer !== undefined) return say`: ${worstServer.sentence}`
+  if (warning?.code === 'list-unknown') return say`: ${toSentence(warning)}`
   return hasMembers === false && pool?.servers === 0 ? ': no member announces it' : ''
 }
 

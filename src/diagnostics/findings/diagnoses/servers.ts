@@ -42,7 +42,7 @@ export const SERVER_DIAGNOSES = {
     severity: 'wrong',
     isVague: true,
     sentence: about =>
-      ifKnown`${nameAndTraffic(about)}: it is announced, but its first probe fails: ${checkFailure(about)}` ||
+      ifKnown`${nameAndTraffic(about)}: it is ${ifKnown`listed in ${about.server?.source?.list}` || 'announced'}, but its first probe fails: ${checkFailure(about)}` ||
       say`${nameAndTraffic(about)}: ${about.server?.reason}`,
     headline: is('not ready'),
   },
@@ -109,7 +109,7 @@ export const SERVER_DIAGNOSES = {
     // The weight in the member's tag is its operator's wish.
     severity: ({ server }) => (server?.weight === 0 ? 'wished' : 'wrong'),
     sentence: ({ name, server }) =>
-      say`${name} gets no new clients in pool ${server?.pool}: its tag gives it weight ${server?.weight}${ifKnown`, HAProxy has ${server?.haproxyWeight}`}`,
+      say`${name} gets no new clients in pool ${server?.pool}: ${server?.source?.list ?? 'its tag'} gives it weight ${server?.weight}${ifKnown`, HAProxy has ${server?.haproxyWeight}`}`,
   },
 
   // drains

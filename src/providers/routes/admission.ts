@@ -4,8 +4,7 @@ import { balancer } from '../../haproxy/config/schema.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from '../../haproxy/index.ts'
 import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
 import type { GuestRefusal } from '../../messages/index.ts'
-import { LABEL_POOL_PREFIX } from './reading.ts'
-import { type RouteClaim, ROUTES_MAX, groupKey } from './route-claims.ts'
+import { LABEL_POOL_PREFIX, type RouteClaim, ROUTES_MAX, groupKey } from './route-group.ts'
 
 /** Labels have no other settings. A member could name files of the balancer, or use up its memory. */
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']

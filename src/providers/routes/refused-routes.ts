@@ -1,6 +1,6 @@
 import { groupBy } from '../../base/index.ts'
 import { claimKey } from './admission.ts'
-import type { RouteClaim } from './route-claims.ts'
+import type { RouteClaim } from './route-group.ts'
 
 /** Enough to find one bad claim among 500. With more bad ones, good claims of the same member go, too. */
 const CHECKS_PER_MEMBER_MAX = 20

@@ -1,0 +1,29 @@
+import { join } from 'node:path'
+import { componentLog } from '../../base/index.ts'
+import { distrustOf, systemWorld } from '../../config/index.ts'
+import { GossipProvider, JsonFile, type Provider, Providers, STARTERS } from '../../providers/index.ts'
+import type { NodeContext } from './context.ts'
+
+/**
+ * Starts the providers of this node's balancer. Those that a pool names in `from` are in `STARTERS`.
+ * @param others more providers for the servers of members, beside gossip
+ * @returns undefined if this node is not a balancer
+ */
+export async function startProviders(
+  node: NodeContext,
+  others: readonly Provider[],
+): Promise<Providers | undefined> {
+  const { config, clock, serf, gossip, supervisor, scope } = node
+  if (config.balancer === undefined) return undefined
+  const log = componentLog(node.log, 'balancer')
+  const members = new GossipProvider({ clock, log, serf, memberlist: gossip?.memberlist }, scope)
+  const services = () => supervisor.services().map(({ spec }) => spec)
+  const deps = {
+    clock,
+    log,
+    starters: STARTERS,
+    file: new JsonFile(join(config.state_dir, 'lists.json')),
+    distrustOf: (path: string) => distrustOf(path, services(), systemWorld),
+  }
+  return await Providers.start([members, ...others], deps, scope)
+}

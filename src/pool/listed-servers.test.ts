@@ -1,0 +1,96 @@
+/** Servers that come from a list, such as a file, and not from a member. */
+import { expect, test } from 'vitest'
+import type { WantedServer } from './server.ts'
+import { type PoolLists, ServerTable } from './server-table.ts'
+
+const READ = { hasRing: false, unread: undefined }
+
+function listed(host: number): WantedServer {
+  const ip = `10.0.0.${host}`
+  const source = { provider: 'file', list: 'servers.json' }
+  return {
+    pool: 'web',
+    name: `${ip}:3000`,
+    host: ip,
+    ip,
+    port: 3000,
+    weight: 1,
+    state: 'ready',
+    liveness: 'alive',
+    source,
+  }
+}
+
+/** A pool whose HAProxy had these hosts when the agent started. Each has one open request. */
+function poolWith(adopted: readonly number[], lists: PoolLists, joinedAtMs?: number) {
+  const table = new ServerTable(() => true)
+  table.lists = new Map([['web', lists]])
+  for (const { pool, name, ip, port, weight } of adopted.map(listed))
+    table.adopt({ pool, name, ip, port, weight }, 0)
+  const reasonsAt = (nowMs: number, servers: readonly WantedServer[]) => {
+    table.update(servers, new Map(), nowMs)
+    table.observe(({ wanted: { ip, port }, isProven }) => {
+      return {
+        ip,
+        port,
+        weight: 1,
+        admin: isProven ? 'ready' : 'drain',
+        isUp: true,
+        isChecked: true,
+        sessions: 1,
+      }
+    }, nowMs)
+    const decided = table.decide({ nowMs, joinedAtMs, drainTimeoutMs: 30_000 })
+    return decided.servers.map(({ decision }) => `${decision.targetState} ${decision.reason.code}`)
+  }
+  return { table, reasonsAt }
+}
+
+test('a pool without the ring drains a server that its list lacks, although this node has never joined', () => {
+  const { reasonsAt } = poolWith([1, 2], READ)
+  expect(reasonsAt(1, [listed(1)])).toEqual(['ready listed', 'drain unlisted'])
+  expect(reasonsAt(30_001, [listed(1)])).toEqual(['ready listed'])
+})
+
+test("HAProxy's servers stay as long as a list of their pool has not been read", () => {
+  const { reasonsAt } = poolWith([1, 2], { hasRing: true, unread: 'servers.json' }, 0)
+  expect(reasonsAt(3_600_000, [listed(1)])).toEqual(['ready listed', 'ready unclaimed-unread'])
+})
+
+test('if a list replaces all servers, the old ones stay until a new one takes traffic', () => {
+  const { table, reasonsAt } = poolWith([1, 2], READ)
+  expect(reasonsAt(1, [listed(3)])).toEqual([
+    'ready unlisted-waits',
+    'ready unlisted-waits',
+    'entering unproven',
+  ])
+  table.recordProbe('web 10.0.0.3:3000', true)
+  expect(reasonsAt(2, [listed(3)])).toEqual(['drain unlisted', 'drain unlisted', 'ready listed'])
+})
+
+test('old servers wait a minute for a new one, but without a limit while the list is unread', () => {
+  const { table, reasonsAt } = poolWith([1], READ)
+  reasonsAt(1, [])
+  expect(reasonsAt(60_000, [])).toEqual(['ready unlisted-waits'])
+  table.lists = new Map([['web', { hasRing: false, unread: 'other.json' }]])
+  expect(reasonsAt(60_001, [])).toEqual(['ready unlisted-waits'])
+  table.lists = new Map([['web', READ]])
+  expect(reasonsAt(60_002, [])).toEqual(['drain unlisted'])
+})
+
+test('listed servers do not make a balancer believe that it hears most members', () => {
+  const { reasonsAt } = poolWith([1, 2, 3, 4], { hasRing: true, unread: undefined }, 0)
+  const servers = [1, 2, 3].map(listed)
+  reasonsAt(1, servers)
+  expect(reasonsAt(3_600_000, servers).at(-1)).toBe('ready unclaimed-unknown')
+})
+
+test("a list that has the address of a failed member's server does not remove it from another pool", () => {
+  const { reasonsAt } = poolWith([1], { hasRing: true, unread: undefined }, 0)
+  const ofMember = { ...listed(1), name: 'web-1', host: 'web-1', source: { provider: 'ring' } }
+  const servers = [
+    { ...ofMember, liveness: 'failed' as const },
+    { ...listed(1), pool: 'api' },
+  ]
+  expect(reasonsAt(1, servers)[0]).toBe('ready failed')
+})

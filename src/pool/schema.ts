@@ -1,0 +1,17 @@
+/** The setting `balancer.pools.NAME.from`. It has one key for each provider. */
+import type * as z from 'zod'
+import { conflict, flag, settings } from '../base/schema.ts'
+
+export const from = settings({
+  ring: flag
+    .default(false)
+    .describe('Members can join the pool, too. Without `from`, only members can.'),
+}).transform((given, context) => {
+  if (Object.values(given).every(value => value === false))
+    context.issues.push(
+      conflict([], 'names no source of servers; without "from", members join the pool'),
+    )
+  return given
+})
+
+export type From = z.output<typeof from>

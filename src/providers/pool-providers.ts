@@ -1,0 +1,244 @@
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import { type Clock, formatAddress, Listeners, type Log, messageOf, Scope } from '../base/index.ts'
+import type { BalancerSettings, Cause } from '../haproxy/index.ts'
+import type { Warning } from '../messages/index.ts'
+import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
+import type { From } from '../pool/schema.ts'
+import type { JsonFile } from './drivers/json-file.ts'
+import type { PoolContext, Provider, ServerList, StartProvider } from './provider.ts'
+
+/** Starts the provider for each key of `from`. The compiler asks for a line for each key. */
+export type Starters = {
+  readonly [Name in Exclude<keyof From, 'ring'>]: StartProvider<NonNullable<From[Name]>>
+}
+
+export interface PoolProvidersDeps extends Pick<PoolContext, 'distrustOf'> {
+  readonly clock: Clock
+  readonly log: Log
+  readonly starters: Starters
+  /** Keeps the last lists for the next agent. */
+  readonly file: JsonFile
+}
+
+/** One key in the `from` of one pool. */
+interface Wish {
+  readonly pool: string
+  readonly name: string
+  readonly from: unknown
+  readonly port: number
+}
+
+interface Running {
+  readonly wish: Wish
+  readonly provider: Provider
+  readonly scope: Scope
+  /** It stays in force while the provider has no list. */
+  last: ServerList
+  /** The provider has had a list since its start. */
+  hasAnswered: boolean
+  unknown: { readonly problem: string; readonly sinceMs: number } | undefined
+}
+
+/** A warning names at most this many entries. */
+const NAMED_MAX = 5
+
+const SavedServers = z.array(
+  z.object({
+    pool: z.string(),
+    name: z.string(),
+    host: z.string(),
+    ip: z.string(),
+    port: z.number(),
+    weight: z.number(),
+    state: z.enum(['ready', 'draining']),
+    liveness: z.literal('alive'),
+    source: z.object({ provider: z.string(), list: z.string() }),
+  }),
+)
+
+/**
+ * Runs the providers that pools name in `from`, and keeps the last list of each, also on disk. So a
+ * provider that fails takes no server out of traffic.
+ */
+export class PoolProviders implements AsyncDisposable {
+  readonly #deps: PoolProvidersDeps
+  readonly #changes: Listeners<readonly Cause[]>
+  /** Their providers may still be starting. */
+  #wishes: readonly Wish[] = []
+  #running: readonly Running[] = []
+  #poolsWithoutRing: ReadonlySet<string> = new Set()
+  /** The servers on disk. */
+  #saved: readonly WantedServer[] = []
+  #isStopped = false
+
+  constructor(deps: PoolProvidersDeps) {
+    this.#deps = deps
+    this.#changes = new Listeners('providers', deps.log)
+  }
+
+  /** Reads the last lists of the previous agent. Call it before `configure`. Never throws. */
+  async load(): Promise<readonly WantedServer[]> {
+    try {
+      this.#saved = SavedServers.parse((await this.#deps.file.read()) ?? [])
+    } catch (failure) {
+      const reason = failure instanceof z.ZodError ? 'the file is invalid' : messageOf(failure)
+      this.#deps.log.warn({ reason }, 'cannot read the last lists of servers; HAProxy keeps its own')
+    }
+    return this.#saved
+  }
+
+  /** Starts the providers that are new in the settings, then stops those that are gone. Calls must not overlap. */
+  async configure({ pools }: BalancerSettings): Promise<void> {
+    this.#wishes = wishesIn(pools)
+    this.#poolsWithoutRing = new Set(
+      Object.keys(pools).filter(pool => pools[pool]?.from?.ring === false),
+    )
+    const before = this.#running
+    const next = await Promise.all(
+      this.#wishes.map(async wish => this.#runningFor(wish) ?? (await this.#start(wish))),
+    )
+    this.#running = this.#isStopped ? [] : next
+    for (const running of this.#running) this.#takeListing(running)
+    if (!this.#isStopped) this.#save()
+    const gone = [...before, ...next].filter(running => !this.#running.includes(running))
+    await Promise.all(gone.map(({ scope }) => scope[Symbol.asyncDispose]()))
+  }
+
+  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  servers(): WantedServer[] {
+    return this.#running.flatMap(({ last }) => last.servers)
+  }
+
+  /** Describes each pool that has such a provider. */
+  lists(): Map<string, PoolLists> {
+    const lists = new Map<string, PoolLists>()
+    for (const wish of this.#wishes) {
+      const running = this.#runningFor(wish)
+      const unread = running?.hasAnswered ? undefined : (running?.provider.source.list ?? wish.name)
+      const hasRing = !this.#poolsWithoutRing.has(wish.pool)
+      lists.set(wish.pool, { hasRing, unread: lists.get(wish.pool)?.unread ?? unread })
+    }
+    return lists
+  }
+
+  providers(): Provider[] {
+    return this.#running.map(({ provider }) => provider)
+  }
+
+  warnings(): Warning[] {
+    return this.#running.flatMap(running => this.#warningsOf(running))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isStopped = true
+    const stopping = this.#running.map(({ scope }) => scope[Symbol.asyncDispose]())
+    await Promise.all([...stopping, this.#deps.file.whenWritten()])
+  }
+
+  #runningFor(wish: Wish): Running | undefined {
+    return this.#running.find(running => isDeepStrictEqual(running.wish, wish))
+  }
+
+  async #start(wish: Wish): Promise<Running> {
+    const { clock, log, starters, distrustOf } = this.#deps
+    const { pool, name, from, port } = wish
+    const lastServers = this.#saved.filter(
+      server => server.pool === pool && server.source?.provider === name,
+    )
+    const scope = new Scope()
+    const start = starters[name as keyof Starters] as StartProvider<unknown>
+    const provider = await start(from, { clock, log, pool, port, lastServers, distrustOf }, scope)
+    const last = { servers: lastServers }
+    const running: Running = { wish, provider, scope, last, hasAnswered: false, unknown: undefined }
+    const onChange = (causes: readonly Cause[]) => {
+      if (!this.#running.includes(running)) return // `configure` takes its listing later
+      this.#takeListing(running)
+      this.#save()
+      this.#changes.notify(causes)
+    }
+    scope.defer(provider.onChange(onChange))
+    return running
+  }
+
+  #takeListing(running: Running): void {
+    const { clock, log } = this.#deps
+    const { provider, unknown, wish } = running
+    const about = { pool: wish.pool, list: provider.source.list }
+    const listing = provider.list()
+    if ('unknown' in listing) {
+      const problem = listing.unknown
+      if (problem !== unknown?.problem)
+        log.warn({ ...about, problem }, 'cannot use a list of servers; the last one stays in force')
+      running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
+      return
+    }
+    const list = checked(listing, provider)
+    if (unknown !== undefined) log.info(about, 'a list of servers can be used again')
+    if (list.refused.length > 0 && !isDeepStrictEqual(list.refused, running.last.refused))
+      log.warn(
+        { ...about, entries: firstOf(list.refused, '; ') },
+        'some listed servers get no requests',
+      )
+    running.last = list
+    running.hasAnswered = true
+    running.unknown = undefined
+  }
+
+  #warningsOf({ wish: { pool }, provider, last, unknown }: Running): Warning[] {
+    const { list = provider.source.provider } = provider.source
+    const { servers, refused = [], ignored = [] } = last
+    if (unknown !== undefined) {
+      const { problem, sinceMs } = unknown
+      const forMs = this.#deps.clock.nowMs() - sinceMs
+      return [{ code: 'list-unknown', pool, list, problem, forMs, kept: servers.length }]
+    }
+    const warnings: Warning[] = []
+    if (refused.length > 0)
+      warnings.push({ code: 'list-refused', pool, list, entries: firstOf(refused, '; ') })
+    if (ignored.length > 0)
+      warnings.push({ code: 'list-ignored', pool, list, entries: firstOf(ignored, ', ') })
+    return warnings
+  }
+
+  #save(): void {
+    const servers = this.servers()
+    if (isDeepStrictEqual(servers, this.#saved)) return
+    this.#saved = servers
+    this.#deps.file.write(servers).catch((failure: unknown) => {
+      const reason = messageOf(failure)
+      this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are in force')
+    })
+  }
+}
+
+function wishesIn(pools: BalancerSettings['pools']): Wish[] {
+  return Object.entries(pools).flatMap(([pool, { from, port }]) =>
+    Object.entries<unknown>(from ?? {})
+      .filter(([name, value]) => name !== 'ring' && value !== undefined)
+      .map(([name, value]) => ({ pool, name, from: value, port })),
+  )
+}
+
+/** Gives each server its source. Names those that HAProxy cannot take, and those that are listed twice. */
+function checked(list: ServerList, { source }: Provider) {
+  const servers = new Map<string, WantedServer>()
+  const refused = [...(list.refused ?? [])]
+  const ignored = [...(list.ignored ?? [])]
+  for (const server of list.servers) {
+    const address = formatAddress(server)
+    const refusal = refusalOf(server)
+    if (refusal !== undefined) refused.push(`${JSON.stringify(server.name.slice(0, 64))}: ${refusal}`)
+    else if (servers.has(address)) ignored.push(`a second entry for ${address}`)
+    else servers.set(address, { ...server, source })
+  }
+  return { servers: [...servers.values()], refused, ignored }
+}
+
+function firstOf(texts: readonly string[], separator: string): string {
+  const more = texts.length > NAMED_MAX ? [`and ${texts.length - NAMED_MAX} more`] : []
+  return [...texts.slice(0, NAMED_MAX), ...more].join(separator)
+}

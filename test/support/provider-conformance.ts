@@ -1,0 +1,76 @@
+/** The tests that every provider must pass, against its real source. */
+import { expect, test } from 'vitest'
+import { until } from '../../lab/harness/wait.ts'
+import { formatAddress, Scope } from '../../src/base/index.ts'
+import { refusalOf, type WantedServer } from '../../src/pool/index.ts'
+import type { Listing, Provider } from '../../src/providers/index.ts'
+
+/** A provider, and a way to change its source. All servers are in pool `web`. */
+export interface ProviderRig {
+  readonly provider: Provider
+  /** Adds a ready server. @returns its `ip:port` */
+  add(name: string): Promise<string>
+  remove(name: string): Promise<void>
+  /** Lets the source fail while its servers go on. Resolves when the provider has noticed that. */
+  fail(): Promise<void>
+  repair(): Promise<void>
+}
+
+/** @param open starts a provider without servers. The end of `scope` ends all that it has started */
+export function providerConformance(name: string, open: (scope: Scope) => Promise<ProviderRig>): void {
+  test(`${name}: each new server is reported, in a list that has all servers`, async () => {
+    await using scope = new Scope()
+    const rig = await open(scope)
+    const reported = follow(rig.provider)
+    const addresses = [await rig.add('first'), await rig.add('second')]
+    await reported.untilAlive(addresses)
+    const servers = serversIn(rig.provider.list())
+    expect(servers.map(refusalOf)).toEqual([undefined, undefined])
+    expect(servers.map(({ pool, state }) => `${pool} ${state}`)).toEqual(['web ready', 'web ready'])
+    expect(serversIn(rig.provider.list())).toEqual(servers)
+  })
+
+  test(`${name}: a removed server is reported, and the others stay`, async () => {
+    await using scope = new Scope()
+    const rig = await open(scope)
+    const reported = follow(rig.provider)
+    const stays = await rig.add('stays')
+    await reported.untilAlive([stays, await rig.add('goes')])
+    await rig.remove('goes')
+    await reported.untilAlive([stays])
+  })
+
+  test(`${name}: a source that fails removes no server, and is followed again afterwards`, async () => {
+    await using scope = new Scope()
+    const rig = await open(scope)
+    const reported = follow(rig.provider)
+    const first = await rig.add('first')
+    await reported.untilAlive([first])
+    const before = reported.all.length
+    await rig.fail()
+    for (const listing of [...reported.all.slice(before), rig.provider.list()])
+      if ('unknown' in listing) expect(listing.unknown).not.toBe('')
+      else expect(addressesOf(listing, ['alive', 'failed'])).toEqual([first])
+    await rig.repair()
+    await reported.untilAlive([first, await rig.add('second')])
+  })
+}
+
+/** Asks for the list only after a report, as a balancer does. So a missing report makes a test fail. */
+function follow(provider: Provider) {
+  const all = [provider.list()]
+  provider.onChange(() => void all.push(provider.list()))
+  const alive = () => addressesOf(all.at(-1) as Listing, ['alive']).join()
+  const untilAlive = (addresses: readonly string[]) =>
+    until(() => alive() === addresses.toSorted().join(), `the list has ${addresses.join(', ')}`)
+  return { all, untilAlive }
+}
+
+function serversIn(listing: Listing): readonly WantedServer[] {
+  return 'unknown' in listing ? [] : listing.servers
+}
+
+function addressesOf(listing: Listing, states: readonly WantedServer['liveness'][]): string[] {
+  const servers = serversIn(listing).filter(({ liveness }) => states.includes(liveness))
+  return servers.map(formatAddress).sort()
+}
