@@ -54,6 +54,10 @@ export function checkRootPaths(
       if (path !== undefined && world.isFile(path)) check([setting, path], advice)
   }
   for (const path of agentPaths(config, files, world)) check(path, MOVE)
+  for (const [pool, { from }] of Object.entries(config.balancer?.pools ?? {})) {
+    const distrust = from?.file === undefined ? undefined : distrustOf(from.file, processes, world)
+    if (distrust !== undefined) report.problem(`balancer.pools.${pool}.from.file`, distrust)
+  }
   for (const [setting, line] of agentCommands(config)) checkWords(setting, line, MOVE)
   for (const { name, user, cwd, command, finish, release, env, env_file = [] } of processes) {
     if (user !== undefined) continue

@@ -1,8 +1,9 @@
 /** The setting `balancer.pools.NAME.from`. It has one key for each provider. */
 import type * as z from 'zod'
-import { conflict, flag, settings } from '../base/schema.ts'
+import { conflict, flag, path, settings } from '../base/schema.ts'
 
 export const from = settings({
+  file: path.optional().describe("A JSON file with targets, in the format of Prometheus's `file_sd`."),
   ring: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),

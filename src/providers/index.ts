@@ -6,7 +6,9 @@
 import type { Starters } from './pool-providers.ts'
 
 /** The providers that a pool can name in `from`. Each is loaded only if it is used. */
-export const STARTERS: Starters = {}
+export const STARTERS: Starters = {
+  file: async (...args) => (await import('./file/file-provider.ts')).startFileProvider(...args),
+}
 
 export { type ContainerWatcher, watchContainers } from './docker/container-watcher.ts'
 export { DockerProvider } from './docker/docker-provider.ts'

@@ -136,7 +136,7 @@ const order: Record<string, readonly string[]> = {
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],
   cluster: ['drivers', 'tags', 'peers', 'joining', '.'],
-  providers: ['drivers', 'routes', '.', 'gossip', 'docker'],
+  providers: ['drivers', 'routes', '.', 'gossip', 'docker', 'file'],
   drain: ['drivers', '.'],
   diagnostics: ['findings', 'traffic', 'why', 'report'],
   agent: [

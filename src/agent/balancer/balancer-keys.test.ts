@@ -28,6 +28,7 @@ const OWN = [
   'labels.hosts',
   'labels.pools',
   'old_workers.max',
+  'pools.<name>.from.file',
   'pools.<name>.from.ring',
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',

@@ -1,0 +1,100 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { readTargets, type Targets } from './targets.ts'
+
+const read = (...groups: unknown[]) => readTargets(JSON.stringify(groups), 3000) as Targets
+
+test("a target is an IPv4 address, an IPv6 address or a name, and has the pool's port if it names none", () => {
+  const targets = [
+    '10.0.0.1:80',
+    '10.0.0.2',
+    '[FD00:0::01]:81',
+    'fd00::2',
+    'App.example.org:82',
+    '1st_db',
+  ]
+  expect(read({ targets }).targets.map(({ host, port }) => `${host} ${port}`)).toEqual([
+    '10.0.0.1 80',
+    '10.0.0.2 3000',
+    'fd00::1 81',
+    'fd00::2 3000',
+    'app.example.org 82',
+    '1st_db 3000',
+  ])
+})
+
+test.each([
+  'http://10.0.0.1:80',
+  '10.0.0.1:0',
+  '10.0.0.1:65536',
+  '10.0.0.256:80',
+  '10.1:80',
+  '0x7f000001',
+  ':80',
+  '0.0.0.0:80',
+  '[::]:80',
+  '[fe80::1%eth0]:80',
+  'a\nb:80',
+  '-a:80',
+  '',
+  80,
+  null,
+  ['10.0.0.1'],
+])('the target %j is named, and the others are used', wrong => {
+  const { targets, refused } = read({ targets: [wrong, '10.0.0.9:80'] })
+  expect(targets).toEqual([{ host: '10.0.0.9', port: 80, weight: 1 }])
+  expect(refused).toEqual([expect.stringMatching(/^.+ is not /)])
+})
+
+test('the label weight is used, and all other labels are named', () => {
+  expect(
+    read(
+      { targets: ['a'], labels: { weight: '0', job: 'web', __scheme__: 'https' } },
+      { targets: ['b'], labels: { weight: 256, job: 'web' } },
+      { targets: ['c'], labels: { weight: '257' } },
+      { targets: null, labels: null },
+    ),
+  ).toEqual({
+    targets: [
+      { host: 'a', port: 3000, weight: 0 },
+      { host: 'b', port: 3000, weight: 256 },
+    ],
+    refused: ['"c" has the weight "257", which is not 0 to 256'],
+    ignored: ['label "job"', 'label "__scheme__"'],
+  })
+})
+
+test.each([
+  [' \n', /^it is empty$/],
+  ['[{"targets": ["10.0.0.1:', /^it is not JSON, or only half written$/],
+  ['root:secret:19000', /^it is not JSON, or only half written$/],
+  ['{"targets": ["a"]}', /^it is not a list such as/],
+  ['["10.0.0.1:80"]', /^its entry 1 is not a map/],
+  ['[{}, {"target": ["a"]}]', /^its entry 2 has the unknown key "target"/],
+  ['[{"targets": "a"}]', /"targets" that are not a list/],
+  ['[{"targets": ["a"], "labels": ["job"]}]', /"labels" that are not a map/],
+])('the text %j gives no list', (text, problem) => {
+  expect(readTargets(text, 3000)).toMatch(problem)
+})
+
+test('a file may begin with a byte order mark, and has at most 10,000 targets', () => {
+  expect(readTargets('\ufeff[{"targets": ["a"]}]', 80)).toMatchObject({ targets: [{ host: 'a' }] })
+  expect(read({ targets: Array(10_001).fill('a') })).toBe('it has 10001 targets, more than 10000')
+})
+
+test('each target and each label of any file is used or named', () => {
+  const target = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain(), fc.jsonValue())
+  const labels = fc.dictionary(
+    fc.constantFrom('weight', 'job', '__proto__', 'env'),
+    fc.oneof(fc.nat(300), fc.jsonValue()),
+  )
+  fc.assert(
+    fc.property(fc.array(fc.record({ targets: fc.array(target), labels })), groups => {
+      const { targets, refused, ignored } = read(...groups)
+      expect(targets.length + refused.length).toBe(groups.flatMap(group => group.targets).length)
+      const names = new Set(groups.flatMap(group => Object.keys(group.labels)))
+      names.delete('weight')
+      expect(ignored).toEqual([...names].map(name => `label "${name}"`))
+    }),
+  )
+})

@@ -1,0 +1,136 @@
+/** A pool that takes its servers from a file, on a real HAProxy and under load. */
+import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import {
+  askMany,
+  loadOn,
+  PATIENT_CHECK,
+  poolOf,
+  Tier,
+  type TierAgent,
+  untilReady,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+
+const address = (tier: Tier, host: number) => `${tier.ip(host)}:${tier.ports.web}`
+
+function writeList(tier: Tier, name: string, hosts: readonly number[], labels = {}): string {
+  const path = join(tier.directory, name)
+  writeFileSync(
+    `${path}.new`,
+    JSON.stringify([{ targets: hosts.map(host => address(tier, host)), labels }]),
+  )
+  renameSync(`${path}.new`, path)
+  return path
+}
+
+/** Starts a balancer. Its configuration file is in a directory below the lists. */
+function balancerWith(tier: Tier, from?: object): TierAgent {
+  return tier.balancer({}, {}, undefined, { pools: { web: { check: PATIENT_CHECK, from } } })
+}
+
+/** Waits until the pool has only these servers, and all take traffic. A number is a host of a list. */
+async function untilPool(tier: Tier, balancer: TierAgent, ...servers: (number | string)[]) {
+  const names = servers.map(server => (typeof server === 'number' ? address(tier, server) : server))
+  await untilReady(balancer, names.sort())
+  await eventually(
+    () => poolOf(balancer),
+    pool => pool.length === names.length,
+  )
+}
+
+function untilWarning(balancer: TierAgent, wanted: RegExp) {
+  return eventually(
+    () => balancer.status(),
+    ({ warnings = [] }) => warnings.some(warning => wanted.test(warning)),
+  )
+}
+
+async function killAgent(tier: Tier, balancer: TierAgent): Promise<void> {
+  await tier.signal('lb', 'KILL')
+  await balancer.process.exited
+}
+
+test.concurrent('servers come and go by a file, a broken file changes nothing, and no request is lost', async () => {
+  await using tier = await Tier.open()
+  for (const host of [2, 3, 4]) tier.web(`web-${host}`, host)
+  const path = writeList(tier, 'servers.json', [2])
+  let balancer = balancerWith(tier, { file: '../servers.json' })
+  await untilPool(tier, balancer, 2)
+  const load = loadOn(tier)
+
+  writeList(tier, 'servers.json', [3, 4], { job: 'shop' })
+  await untilPool(tier, balancer, 3, 4)
+  await tier.signal('web-2-web', 'KILL')
+  const status = await tier.ask(balancer, 'status')
+  expect(status).toMatch(/ready +\d+ +file +listed in \S+servers.json/)
+  expect(await tier.ask(balancer, 'why', 'web')).toContain('label "job"')
+  expect(await tier.ask(balancer, 'why', address(tier, 2)).catch(String)).toContain(
+    'is not listed any more',
+  )
+  await tier.ask(balancer, 'drain', tier.ip(4))
+  expect(await askMany(tier.site)).toEqual(['web-3'])
+
+  writeFileSync(path, '[{"targets": ["')
+  const broken = /pool web .*servers.json: it is not JSON, or only half written.* 2 servers/
+  await untilWarning(balancer, broken)
+  await killAgent(tier, balancer)
+  balancer = tier.startAgain('lb', 1)
+  await untilWarning(balancer, broken)
+  await untilReady(balancer, [address(tier, 3)])
+  const why = await tier.ask(balancer, 'why', address(tier, 3)).catch(String)
+  expect(why).toMatch(/takes traffic in pool web: listed in \S+servers.json/)
+  expect(why).toMatch(broken)
+  await expect(tier.ask(balancer, 'doctor')).rejects.toThrow(broken)
+  await tier.ask(balancer, 'drain', '--undo', tier.ip(4))
+  await untilPool(tier, balancer, 3, 4)
+
+  // This balancer has never joined a ring, and has lost its saved list. It removes the server all the same.
+  await killAgent(tier, balancer)
+  rmSync(join(balancer.directory, 's/lists.json'))
+  writeList(tier, 'servers.json', [4])
+  balancer = tier.startAgain('lb', 1)
+  await untilPool(tier, balancer, 4)
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+})
+
+test.concurrent('apply adds, changes and removes `from`, and members are in the pool only with the ring', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const balancer = balancerWith(tier)
+  const member = tier.backend('member', 2)
+  for (const host of [3, 4]) tier.web(`web-${host}`, host)
+  const apply = async (from?: object) => {
+    const file = join(balancer.directory, 'muster.yaml')
+    const config = JSON.parse(readFileSync(file, 'utf8'))
+    config.balancer.pools.web.from = from
+    writeFileSync(file, JSON.stringify(config))
+    await tier.ask(balancer, 'apply')
+  }
+  await untilPool(tier, balancer, 'member')
+  const load = loadOn(tier)
+
+  await apply({ file: '../a.json' })
+  await untilWarning(balancer, /a.json: it does not exist/)
+  expect(await askMany(tier.site)).toEqual(['member'])
+  writeList(tier, 'a.json', [3])
+  await untilPool(tier, balancer, 3)
+  await untilWarning(balancer, /^member is not taken into pool web.* ring: true/)
+
+  writeList(tier, 'b.json', [2, 4]) // host 2 is the member's
+  await apply({ file: '../b.json', ring: true })
+  await untilPool(tier, balancer, 4, 'member')
+  expect(await tier.ask(member, 'why', address(tier, 4))).toMatch(/listed in \S+b.json/)
+  await tier.ask(member, 'restart', 'web')
+  await untilPool(tier, balancer, 4, 'member')
+
+  await apply()
+  await untilPool(tier, balancer, 'member')
+  await tier.ask(balancer, 'rollback')
+  await untilPool(tier, balancer, 4, 'member')
+  expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+})
