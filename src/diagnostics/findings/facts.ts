@@ -1,7 +1,6 @@
 /**
  * The facts for one question of `muster why`, from this agent and others. Times are ages in ms,
  * because the clocks of two hosts may differ. Agents send facts to each other as JSON arrays.
- * Agents of other versions read the arrays, so new fields come last.
  */
 import type { DrainReport, HistoryRecord, MemberReport } from '../../api/index.ts'
 import { PROBE_FAILURES } from '../../base/index.ts'
@@ -37,8 +36,8 @@ const PROBE = row({
   /** The first characters of the response's body. */
   body: optional(text(SHORT_MAX), ''),
   tookMs: count(),
-  /** The kind of problem. Older agents do not send it. */
-  failure: validOrUndefined(oneOf(PROBE_FAILURES), 0),
+  /** The kind of problem. */
+  failure: optional(oneOf(PROBE_FAILURES), 0),
 })
 export type ProbeFacts = RowOf<typeof PROBE>
 
@@ -83,18 +82,20 @@ export const SERVICE = row({
   /** TCP ports on which the process listens. Undefined: not known. */
   listens: countList,
   probe: validOrUndefined(PROBE, 0),
-  /** Why the previous instance failed, if `reason` does not say it. Older agents do not send it. */
-  failure: validOrUndefined(text(), 0),
-  /** The last failure as a code, and the line of output that explains it. Older agents send neither. */
-  failureCode: validOrUndefined(text(SHORT_MAX) as JsonField<ServiceReason['code']>, 0),
-  errorLine: validOrUndefined(text(), 0),
+  /** Why the previous instance failed, if `reason` does not say it. */
+  failure: optional(text(), 0),
+  /** The last failure as a code, and the line of output that explains it. */
+  failureCode: optional(text(SHORT_MAX) as JsonField<ServiceReason['code']>, 0),
+  errorLine: optional(text(), 0),
 })
+/** A service, as the agent of its host sees it. */
 export type ServiceFacts = RowOf<typeof SERVICE> & {
   readonly node: string
   /** The last lines of output, or those of a recent failure. Only of this host's services. */
   readonly lines?: readonly string[]
 }
 
+/** True if the service is ready, and has not failed recently. */
 export function isWell({ state, isFrozen, failure }: RowOf<typeof SERVICE>): boolean {
   return state === 'ready' && !isFrozen && failure === undefined
 }
@@ -107,8 +108,9 @@ export const POOL = row({
   /** Maximum time that requests wait for a server. Undefined: they do not wait. */
   holdMs: optional(count(), 0),
   /** The answer that the pool's `tcp-check` expects. */
-  expects: validOrUndefined(text(SHORT_MAX), 0),
+  expects: optional(text(SHORT_MAX), 0),
 })
+/** A pool, as reported by one balancer. */
 export type PoolFacts = RowOf<typeof POOL> & { readonly balancer: string }
 
 export const SERVER = row({
@@ -133,8 +135,8 @@ export const SERVER = row({
   probe: validOrUndefined(PROBE, 0),
   /** The last change of this server in HAProxy that Muster did not make. */
   drift: validOrUndefined(row({ outcome: text(SHORT_MAX), agoMs: count() }), 0),
-  /** `reason` as a code. Older agents do not send it. */
-  why: validOrUndefined(text() as JsonField<Reason['code']>, 0),
+  /** `reason` as a code. */
+  why: optional(text() as JsonField<Reason['code']>, 0),
 })
 /** A server in a pool, as reported by one balancer. */
 export type ServerFacts = RowOf<typeof SERVER> & {
@@ -154,6 +156,7 @@ export interface AgentFacts {
   readonly pools: readonly PoolFacts[]
 }
 
+/** A member, as this node sees it. */
 export interface MemberFacts extends MemberReport {
   readonly statusAgeMs?: number | undefined
   /** Number of recent failures. */
@@ -167,6 +170,7 @@ export interface MemberFacts extends MemberReport {
   readonly rival?: { readonly name: string; readonly endpoint: string } | undefined
 }
 
+/** This node's HAProxy. */
 export interface BalancerFacts {
   readonly version: string
   /** The state of HAProxy, such as `ready` or `unreachable`. */
@@ -182,6 +186,7 @@ export interface BalancerFacts {
   readonly guards: readonly GuardReport[]
 }
 
+/** The ring, as this node sees it. */
 export interface ClusterFacts {
   /** Numbers of members with the status `alive` and `left`. */
   readonly alive: number

@@ -294,7 +294,9 @@ export class Reporter {
       waitingPools: [...balancing.balancer.countWaiting()]
         .filter(([, { now }]) => now > 0)
         .map(([pool]) => pool),
-      hasUnheardBalancer: facts.members.some(one => one.status === 'failed' && isBalancer(one.tags)),
+      hasUnheardBalancer: facts.members.some(
+        ({ status, tags }) => status === 'failed' && isBalancer(tags),
+      ),
     })
     const down = findings.filter(({ about }) => about.server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))

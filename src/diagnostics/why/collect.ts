@@ -70,9 +70,9 @@ export async function collectFacts(
     node,
     isAboutService: service !== undefined,
     members: members.map(member => memberFacts(sources, member, records, poolServers)),
-    servers: all.flatMap(one => one.servers),
-    services: all.flatMap(one => one.services),
-    pools: all.flatMap(one => one.pools),
+    servers: all.flatMap(agent => agent.servers),
+    services: all.flatMap(agent => agent.services),
+    pools: all.flatMap(agent => agent.pools),
     drains,
     nowMs: clock.wallMs(),
     records,
@@ -101,7 +101,7 @@ function findMembers(sources: Sources, searchTerm: string | undefined, own: Agen
     ...own.servers.map(({ name }) => name),
   ])
   return all.filter(
-    one => names.has(one.name) || matchesMember(searchTerm, one, defaultPoolOf(sources)),
+    member => names.has(member.name) || matchesMember(searchTerm, member, defaultPoolOf(sources)),
   )
 }
 
@@ -122,9 +122,11 @@ function askOthers(
 ) {
   const { serf, balancer } = sources
   const self = serf.local().name
-  const readyNames = new Set(own.servers.filter(one => one.state === 'ready').map(one => one.name))
+  const readyNames = new Set(
+    own.servers.filter(server => server.state === 'ready').map(server => server.name),
+  )
   const nodes = members
-    .filter(one => one.name !== self && canBeAsked(one))
+    .filter(member => member.name !== self && canBeAsked(member))
     .map(({ name }) => name)
     .filter(
       name => members.length <= ASK_ALL_MAX || !readyNames.has(name) || sources.others.hadTrouble(name),
@@ -143,14 +145,17 @@ function localDrains({ balancer }: Sources, { servers }: AgentFacts): DrainFacts
       appliesTo(record, toNamedServer(pool, name, address)),
     )
     return {
-      ...{ server: record.server, pool: record.pool, reason: record.reason, forced: record.forced },
+      server: record.server,
+      pool: record.pool,
+      reason: record.reason,
+      forced: record.forced,
       by: operatorOf(record),
       since: new Date(record.atMs).toISOString(),
       takenBack: false,
       sessions: drained.reduce((sum, { traffic }) => sum + (traffic?.sessions ?? 0), 0),
       heldBack: record.forced
         ? undefined
-        : drained.find(one => balancer?.drains.isSuspendedIn(one.pool))?.pool,
+        : drained.find(server => balancer?.drains.isSuspendedIn(server.pool))?.pool,
       silent: [],
     }
   })

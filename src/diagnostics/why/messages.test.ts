@@ -14,27 +14,31 @@ function decodeWhyAnswer(from: string, bytes: Uint8Array): AgentFacts | undefine
 }
 
 const SERVER: ServerFacts = {
-  ...{
-    balancer: 'lb-1',
-    pool: 'web',
-    name: 'web-2',
-    address: '10.0.0.7:3000',
-    state: 'down',
-    reason: 'announced ready',
-  },
-  ...{ weight: 1, status: 'DOWN', haproxyWeight: 1, statusAgeMs: 42_000, downs: 1 },
+  balancer: 'lb-1',
+  pool: 'web',
+  name: 'web-2',
+  address: '10.0.0.7:3000',
+  state: 'down',
+  reason: 'announced ready',
+  weight: 1,
+  status: 'DOWN',
+  haproxyWeight: 1,
+  statusAgeMs: 42_000,
+  downs: 1,
   check: { status: 'L7STS', code: 500, tookMs: 1, words: 'Internal Server Error', failed: 3 },
   traffic: {
-    ...{
-      sessions: 1,
-      queued: 0,
-      perSecond: 4,
-      requests: 9,
-      errors5xx: 1,
-      connectErrors: 0,
-      responseErrors: 0,
-    },
-    ...{ retries: 0, redispatches: 0, responseMs: 1, totalMs: 1, quietMs: undefined },
+    sessions: 1,
+    queued: 0,
+    perSecond: 4,
+    requests: 9,
+    errors5xx: 1,
+    connectErrors: 0,
+    responseErrors: 0,
+    retries: 0,
+    redispatches: 0,
+    responseMs: 1,
+    totalMs: 1,
+    quietMs: undefined,
   },
   probe: {
     request: 'GET /up',
@@ -48,16 +52,18 @@ const SERVER: ServerFacts = {
   why: 'announced',
 }
 const SERVICE: ServiceFacts = {
-  ...{
-    node: 'web-2',
-    name: 'app',
-    state: 'backoff',
-    stateAgeMs: 60_000,
-    restarts: 2,
-    pid: 812,
-    reason: 'exit status 3',
-  },
-  ...{ pool: 'web', port: 3000, lastLine: 'no database', isFrozen: true, listens: [3000, 3001] },
+  node: 'web-2',
+  name: 'app',
+  state: 'backoff',
+  stateAgeMs: 60_000,
+  restarts: 2,
+  pid: 812,
+  reason: 'exit status 3',
+  pool: 'web',
+  port: 3000,
+  lastLine: 'no database',
+  isFrozen: true,
+  listens: [3000, 3001],
   probe: { request: 'GET /up', problem: 'connect ECONNREFUSED', tookMs: 2 },
   failure: 'exit status 4',
 }
@@ -111,9 +117,9 @@ test('any bytes can be decoded, and invalid rows are skipped', () => {
     const bytes = Uint8Array.from(good)
     for (let at = 0; at < 1 + (round % 5); at++) bytes[random.below(bytes.length)] = random.below(256)
     const read = decodeWhyAnswer('x', bytes)
-    for (const one of read?.servers ?? [])
-      expect(['ready', 'down', 'entering', 'drain', 'maint']).toContain(one.state)
-    for (const one of read?.services ?? []) expect(one.stateAgeMs).toBeGreaterThanOrEqual(0)
+    for (const server of read?.servers ?? [])
+      expect(['ready', 'down', 'entering', 'drain', 'maint']).toContain(server.state)
+    for (const service of read?.services ?? []) expect(service.stateAgeMs).toBeGreaterThanOrEqual(0)
     decodeWhyRequest(bytes)
   }
   for (const text of [

@@ -11,7 +11,7 @@ interface OtherAgentsDeps {
   readonly clock: Clock
 }
 
-/** In a cluster with more members, those that seem well are not asked. */
+/** In a ring with more members, those that seem well are not asked. */
 export const ASK_ALL_MAX = 4
 const WELL_AGE_MS_MAX = 30_000
 
@@ -40,7 +40,10 @@ export class OtherAgents {
     const members = new Set(this.#members().map(({ name }) => name))
     for (const name of this.#answers.keys()) if (!members.has(name)) this.#answers.delete(name)
     const factsOf = ({ services, atMs }: Answer): AgentFacts => ({
-      services: services.map(one => ({ ...one, stateAgeMs: one.stateAgeMs + nowMs - atMs })),
+      services: services.map(service => ({
+        ...service,
+        stateAgeMs: service.stateAgeMs + nowMs - atMs,
+      })),
       servers: [],
       pools: [],
     })
@@ -48,7 +51,7 @@ export class OtherAgents {
   }
 
   hadTrouble(member: string): boolean {
-    return this.#answers.get(member)?.services.some(one => !isWell(one)) ?? false
+    return this.#answers.get(member)?.services.some(service => !isWell(service)) ?? false
   }
 
   /** Asks each member with an unready service why the service is not ready. */

@@ -16,39 +16,38 @@ const member = (name: string, ip: string, tags: Record<string, string>) =>
 
 const LB = member('lb-1', '10.0.0.1', { role: 'balancer', 'pool.web': '3000' })
 const APP = {
-  ...{
-    name: 'app',
-    state: 'ready',
-    since: 0,
-    restarts: 0,
-    pid: undefined,
-    reason: undefined,
-    lastLines: [],
-  },
+  name: 'app',
+  state: 'ready',
+  since: 0,
+  restarts: 0,
+  pid: undefined,
+  reason: undefined,
+  lastLines: [],
   endpoint: { pool: 'web', port: 3000 },
 } as unknown as ServiceStatus
 const STATUS = {
-  ...{
-    haproxy: { version: '2.6.12', state: 'ready' },
-    reloads: 0,
-    drifts: [],
-    guards: [],
-    missingSettings: [],
-  },
+  haproxy: { version: '2.6.12', state: 'ready' },
+  reloads: 0,
+  drifts: [],
+  guards: [],
+  missingSettings: [],
   pools: [
     {
-      ...{ name: 'web', retries: 0, waiting: 0, holdMs: 0, expects: undefined, staticServers: [] },
+      name: 'web',
+      retries: 0,
+      waiting: 0,
+      holdMs: 0,
+      expects: undefined,
+      staticServers: [],
       servers: [
         {
-          ...{
-            name: 'lb-1',
-            ip: '10.0.0.1',
-            port: 3000,
-            weight: 1,
-            slot: 'slot1',
-            state: 'ready',
-            liveness: 'alive',
-          },
+          name: 'lb-1',
+          ip: '10.0.0.1',
+          port: 3000,
+          weight: 1,
+          slot: 'slot1',
+          state: 'ready',
+          liveness: 'alive',
           reason: { code: 'announced' },
         },
       ],
@@ -60,12 +59,10 @@ const STATUS = {
 function sources(...others: SerfMember[]): Sources {
   const clock = new VirtualClock()
   const serf = {
-    ...{
-      local: () => LB,
-      members: () => [LB, ...others],
-      warnings: () => [],
-      state: () => 'alive',
-    },
+    local: () => LB,
+    members: () => [LB, ...others],
+    warnings: () => [],
+    state: () => 'alive',
     query: async ({ filters }: { filters: { nodes: string[] } }) =>
       (async function* () {
         for (const from of filters.nodes) yield { kind: 'ack', from }
@@ -73,17 +70,13 @@ function sources(...others: SerfMember[]): Sources {
   }
   const peers = peerQueries({ serf: serf as never, clock, log: silentLog })
   return {
-    ...{
-      clock,
-      log: silentLog,
-      hasJoinList: false,
-      services: () => [APP],
-      warnings: () => [],
-    },
-    ...{
-      serf: serf as never,
-      journal: { read: async () => ({ records: [] }) as never, problem: undefined },
-    },
+    clock,
+    log: silentLog,
+    hasJoinList: false,
+    services: () => [APP],
+    warnings: () => [],
+    serf: serf as never,
+    journal: { read: async () => ({ records: [] }) as never, problem: undefined },
     peers,
     others: new OtherAgents({ serf: serf as never, clock, peers }),
     drains: async () => [],
