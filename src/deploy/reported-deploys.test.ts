@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../lab/simulator/index.ts'
 import { silentLog } from '../base/index.ts'
-import { Deploys } from './deploys.ts'
+import { Deploys } from './reported-deploys.ts'
 
 const PROGRESS = { id: 'a', service: 'web', user: 'anna', done: 1, total: 4, now: 'web-2' }
 
