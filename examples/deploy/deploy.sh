@@ -32,7 +32,13 @@ done
 previous=$(on "$first" "readlink '$app/current'" || true)
 for host in $hosts; do switch "$host" "$app/releases/$release"; done
 
-if on "$first" "muster restart '$service' --everywhere"; then
+status=0
+on "$first" "muster restart '$service' --everywhere" || status=$?
+if [ "$status" -eq 255 ]; then # ssh has failed. The deploy goes on without it, so the files must stay
+  echo "the connection to $first is lost. To see how the deploy ends, run there: muster history --kind command" >&2
+  exit 1
+fi
+if [ "$status" -eq 0 ]; then
   for host in $hosts; do
     on "$host" "cd '$app/releases' && ls -1r | tail -n +$((keep + 1)) | xargs -r rm -rf --"
   done

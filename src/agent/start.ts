@@ -68,7 +68,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const services = manageServices(node, { balancing, containers })
   const configuring = await manageConfiguration(node, config, { ...balancer, services, handlers })
   const drains = manageDrains(node, balancing)
-  const deploys = manageDeploys(node)
+  const deploys = await manageDeploys(node)
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })

@@ -4,7 +4,7 @@
  * component in `agent/components/`. Then run `npx tsx scripts/renew.ts`.
  */
 import * as z from 'zod'
-import { HISTORY_KINDS, ROLES } from './answers/constants.ts'
+import { DEPLOY_ENDS, HISTORY_KINDS, ROLES } from './answers/constants.ts'
 import * as params from './params.ts'
 import type { Route } from './route.ts'
 
@@ -13,6 +13,8 @@ const EVENTS_WAIT_MS_MAX = 30_000
 const LOGS_WAIT_MS_MAX = 5_000
 /** 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
 const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
+const DEPLOY_WAIT_MS_MAX = LOGS_WAIT_MS_MAX
+const HOSTS_AT_ONCE_MAX = 100
 const LINES_MAX = 10_000
 const RECORDS_MAX = 1_000
 const KEY_USER_CHARACTERS_MAX = 64
@@ -251,6 +253,45 @@ export const ROUTES = {
     answer: 'StopBegun',
   },
   'POST /v1/deploy': {
+    summary:
+      'Starts a deploy: this agent restarts a service on all hosts. If a deploy of the service runs already, returns that one.',
+    rights: ['socket'],
+    query: z.object({
+      id: deployText.describe('A random text that tells two deploys apart.'),
+      service,
+      user,
+      atOnce: params
+        .wholeNumber(
+          z.int().min(1, 'at least 1').max(HOSTS_AT_ONCE_MAX, `at most ${HOSTS_AT_ONCE_MAX}`),
+        )
+        .optional()
+        .describe('So many hosts restart at a time, after the first. Default: 1.'),
+      release: z
+        .enum(['always', 'never'], 'takes always or never')
+        .optional()
+        .describe('Default: the command `release` runs if the service has one.'),
+    }),
+    answer: 'DeployBegun',
+  },
+  'GET /v1/deploy': {
+    summary: 'Tells how far a deploy is that this agent runs, or has run.',
+    rights: ['socket', 'ring'], // it has the output of the release, as `GET /v1/release` has
+    query: z.object({
+      service,
+      id: params.optionalText.describe('Default: the newest deploy of the service.'),
+      after: params.wholeNumber().optional().describe('Leaves out so many events. Default: all.'),
+      wait: params.wait(DEPLOY_WAIT_MS_MAX).describe('With `after`: how long to wait for news, in ms.'),
+    }),
+    answer: 'DeployReport',
+  },
+  'POST /v1/deploy-interrupt': {
+    summary:
+      'Ends a deploy at once, as Ctrl-C does. A release is stopped. Hosts that have begun finish by themselves.',
+    rights: ['socket'],
+    query: z.object({ id: deployText }),
+    answer: 'StopBegun',
+  },
+  'POST /v1/deploy-progress': {
     summary: 'Tells a balancer how far a deploy is.',
     rights: ['socket', 'ring'],
     query: z
@@ -264,10 +305,9 @@ export const ROUTES = {
         stoppedBy: optionalDeployText.describe(
           'The person who has stopped the deploy, perhaps on another balancer.',
         ),
-        end: z
-          .enum(['done', 'failed', 'stopped', 'interrupted'])
-          .optional()
-          .describe('`interrupted`: by Ctrl-C. `stopped`: by `DELETE /v1/deploy`.'),
+        problem: optionalDeployText.describe('Why it has failed.'),
+        skipsRelease: params.flag.describe('The command that finishes it needs `--no-release`.'),
+        end: z.enum(DEPLOY_ENDS).optional().describe('As in the answer of `GET /v1/deploy`.'),
       })
       .refine(({ done, total }) => done <= total, { path: ['done'], error: 'at most total' }),
     answer: 'DeployNoted',

@@ -109,6 +109,7 @@ const ACTIONS_OF_OPERATORS = [
 const FOR_AGENTS = [
   'DELETE /v1/deploy',
   'DELETE /v1/release',
+  'GET /v1/deploy',
   'GET /v1/host',
   'GET /v1/logs',
   'GET /v1/release',
@@ -117,7 +118,7 @@ const FOR_AGENTS = [
   'GET /v1/routes',
   'GET /v1/status',
   'GET /v1/version',
-  'POST /v1/deploy',
+  'POST /v1/deploy-progress',
   'POST /v1/reject',
   'POST /v1/release',
   'POST /v1/restart',

@@ -17,7 +17,6 @@ import { runLogs } from './commands/logs.ts'
 import { runApply } from './commands/apply.ts'
 import { runRollback } from './commands/rollback.ts'
 import { runMuster } from './program.ts'
-import { runRestart } from './commands/restart.ts'
 import { newKey } from './options/key-input.ts'
 import { statusText } from './commands/status.ts'
 import { formatTable, printable, printableLines } from './output/table.ts'
@@ -284,102 +283,6 @@ test('logs --everywhere names hosts that have failed or left', async () => {
   )
   expect(told.stdout).toMatch(/web-1 {2}hello\n$/)
   expect(told.stderr).toBe('no lines from web-2 (failed) and web-3 (left)\n')
-})
-
-/** It is not watched for 10 s. */
-const DRAINED = { sentence: 'ready', why: { code: 'rollout-drained' } }
-
-test('restart --everywhere names and drains the dead hosts of the pool, which keep their version', async () => {
-  const tags = { 'pool.web': '3000' }
-  const members = [
-    { name: 'web-1', status: 'alive', tags },
-    { name: 'web-2', status: 'failed', tags },
-    { name: 'db-1', status: 'failed', tags: { 'pool.db': '5432' } },
-  ]
-  const drained: string[] = []
-  const routes = {
-    'GET /v1/members': () => ({ members }),
-    'GET /v1/status': async () => ({ services: [{ name: 'web', state: 'ready', pool: 'web' }] }),
-    'POST /v1/restart': () => ({}),
-    'GET /v1/rollout': async () => ({ ...DRAINED, service: 'web', state: 'done', output: [] }),
-    'POST /v1/drain': async ({ server, pool }: RequestOf<'POST /v1/drain'>) => ({
-      length: drained.push(`${pool}/${server}`),
-    }),
-  }
-  const told = await toldBy(routes, socket =>
-    runRestart({ socket, everywhere: true, wait: true }, 'web'),
-  )
-  expect(told.stderr).toContain('restarting web on web-1\n')
-  expect(told.stderr).toContain('web-2 does not answer, so it keeps its version, and gets no requests')
-  expect(drained).toEqual(['web/web-2'])
-  expect(told.stderr).not.toContain('db-1')
-  expect(told.exit).toBe(0)
-})
-
-test('restart --everywhere also restarts a host that comes back meanwhile', async () => {
-  const tags = { 'pool.web': '3000' }
-  const status = { services: [{ name: 'web', state: 'ready', pool: 'web' }] }
-  const done = { ...DRAINED, service: 'web', state: 'done', output: [] }
-  let asked = 0
-  const routes = {
-    'GET /v1/members': () => ({
-      members: [
-        { name: 'web-1', status: 'alive', tags },
-        { name: 'web-2', status: asked++ === 0 ? 'failed' : 'alive', tags },
-      ],
-    }),
-    'GET /v1/status': async () => status,
-    'POST /v1/restart': () => ({}),
-    'GET /v1/rollout': async () => done,
-    askNode: async (_: string, { path }: { path: string }) => {
-      return { status: 200, body: path.startsWith('/v1/rollout') ? done : status }
-    },
-  }
-  const told = await toldBy(routes, socket =>
-    runRestart({ socket, everywhere: true, wait: true }, 'web'),
-  )
-  expect(told.stderr).toMatch(/web-1: ready[^]*web-2: ready\n$/)
-})
-
-test('Ctrl-C while the first host is watched does not say that its restart goes on', async () => {
-  const traffic = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
-  const done = { service: 'web', state: 'done', sentence: 'ready', why: {}, output: [], traffic }
-  const status = { services: [{ name: 'web', state: 'ready' }] }
-  let asked = 0
-  const routes = {
-    'GET /v1/members': () => ({
-      members: ['web-1', 'web-2'].map(name => ({ name, status: 'alive', tags: {} })),
-    }),
-    'GET /v1/status': async () => status,
-    askNode: async () => ({ status: 200, body: status }), // of web-2
-    'POST /v1/restart': () => ({}),
-    'GET /v1/rollout': async () => {
-      if (++asked === 2) process.emit('SIGINT')
-      return done
-    },
-  }
-  const told = await toldBy(routes, socket =>
-    runRestart({ socket, everywhere: true, wait: true }, 'web'),
-  )
-  expect(told.stderr).toMatch(/\ninterrupted\nnot restarted, .*: web-2\n$/)
-})
-
-test('restart --everywhere also watches the only host, and fails if the new version crashes', async () => {
-  const rollouts = [
-    { state: 'done', sentence: 'ready' },
-    { state: 'failed', sentence: 'exit status 1: "Error: no database"' },
-  ]
-  const routes = {
-    'GET /v1/members': () => ({ members: [{ name: 'web-1', status: 'alive', tags: {} }] }),
-    'GET /v1/status': async () => ({ services: [{ name: 'web', state: 'ready' }] }),
-    'POST /v1/restart': () => ({}),
-    'GET /v1/rollout': async () => ({ service: 'web', why: {}, output: [], ...rollouts.shift() }),
-  }
-  const told = await toldBy(routes, socket =>
-    runRestart({ socket, everywhere: true, wait: true }, 'web'),
-  )
-  expect(told.stderr).toContain('web-1 failed: exit status 1: "Error: no database"')
-  expect(told.exit).toBe(1)
 })
 
 test('the error for an unknown option starts with muster:, like all other errors', async () => {

@@ -5,7 +5,7 @@ import type { ReleaseEnd, ReleaseRun, ServiceSpec, Supervisor } from '../supervi
 import { toSentence } from '../messages/index.ts'
 import { withCurrentEnvFiles } from './env-files.ts'
 
-interface ReleasesDeps {
+export interface ReleasesDeps {
   readonly node: string
   readonly random: Random
   readonly supervisor: Supervisor
@@ -63,6 +63,7 @@ export class Releases {
     return { id: release.id }
   }
 
+  /** @throws NotFoundError if this agent has not begun that run */
   report(id: string, after: number): ReleaseReport {
     const { run, end } = this.#find(id)
     if (end === undefined) return { state: 'running', ...run.outputAfter(after) }
@@ -75,7 +76,7 @@ export class Releases {
   }
 
   #find(id: string): Release {
-    const release = [...this.#last.values()].find(one => one.id === id)
+    const release = [...this.#last.values()].find(last => last.id === id)
     if (release !== undefined) return release
     throw new NotFoundError(`the agent of ${this.#deps.node} has restarted, so the result is not known`)
   }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../lab/simulator/index.ts'
 import { silentLog } from '../base/index.ts'
-import { Deploys } from './reported-deploys.ts'
+import { ReportedDeploys } from './reported-deploys.ts'
 
 const PROGRESS = { id: 'a', service: 'web', user: 'anna', done: 1, total: 4, now: 'web-2' }
 
@@ -9,7 +9,11 @@ function setUp() {
   const clock = new VirtualClock()
   const records: string[] = []
   const append = (entry: object) => records.push(Object.values(entry).slice(1).join(': '))
-  return { clock, records, deploys: new Deploys({ clock, log: silentLog, journal: { append } }) }
+  return {
+    clock,
+    records,
+    deploys: new ReportedDeploys({ clock, log: silentLog, journal: { append } }),
+  }
 }
 
 test('a deploy is a job until its end, and learns who has stopped it', () => {
@@ -21,7 +25,7 @@ test('a deploy is a job until its end, and learns who has stopped it', () => {
   expect(() => deploys.stop('api')).toThrow('no deploy of api runs')
   deploys.stop('web', 'ben')
   expect(deploys.report(PROGRESS)).toEqual({ stoppedBy: 'ben' })
-  deploys.report({ ...PROGRESS, done: 2, stoppedBy: 'ben', end: 'stopped' })
+  deploys.report({ ...PROGRESS, done: 2, now: '', stoppedBy: 'ben', end: 'stopped' })
   deploys.report(PROGRESS) // it was overtaken
   expect(deploys.jobs()).toEqual([])
   expect(records).toEqual([
@@ -31,13 +35,13 @@ test('a deploy is a job until its end, and learns who has stopped it', () => {
   ])
 })
 
-test('the job of a silent command goes, but its stop still holds if the command wakes up', () => {
+test('the job of a silent agent goes, but its stop still holds if the agent wakes up', () => {
   const { deploys, clock, records } = setUp()
   deploys.report(PROGRESS)
   deploys.stop('web', 'ben')
   clock.advance(10_000)
   expect(deploys.jobs()).toEqual([])
-  expect(records.at(-1)).toContain('the command no longer reports; 1 of 4 hosts done')
+  expect(records.at(-1)).toContain('its agent no longer reports; 1 of 4 hosts done')
   expect(deploys.report(PROGRESS)).toEqual({ stoppedBy: 'ben' })
 })
 

@@ -2,7 +2,8 @@ import { NotFoundError, RefusedError, type ReportJob, type RequestOf } from '../
 import { type Clock, formatCount, Listeners, type Log, type Timer } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 
-type DeployProgress = RequestOf<'POST /v1/deploy'>
+/** The summary of a deploy that its agent sends to the balancers. */
+export type DeployProgress = RequestOf<'POST /v1/deploy-progress'>
 
 interface DeploysDeps {
   readonly clock: Clock
@@ -16,13 +17,16 @@ interface Deploy {
   expiry?: Timer | undefined
 }
 
-/** The command reports each second. After this time without a report, it counts as killed. */
+/** A deploy reports each second. After this time without a report, it counts as over. */
 const SILENCE_MS = 8_000
 /** Deploys that are over count, too: a late report must not begin them again, or lose their stop. */
 const DEPLOYS_MAX = 32
 
-/** The deploys that commands on any host report to this balancer. */
-export class Deploys implements Disposable {
+/**
+ * The deploys that report to this agent: its own, and on a balancer those of all hosts. Writes their
+ * start and their end into the history.
+ */
+export class ReportedDeploys implements Disposable {
   readonly #deps: DeploysDeps
   readonly #changes: Listeners
   /** By id. The oldest is first. */
@@ -42,6 +46,7 @@ export class Deploys implements Disposable {
     return this.#changes.add(listener)
   }
 
+  /** @returns who has stopped the deploy. @throws RefusedError if too many deploys run */
   report(next: DeployProgress): Pick<DeployProgress, 'stoppedBy'> {
     const deploy = this.#deploys.get(next.id) ?? this.#add(next)
     if (deploy.progress.end !== undefined) return {}
@@ -50,17 +55,23 @@ export class Deploys implements Disposable {
     deploy.progress = { ...next, stoppedBy: deploy.progress.stoppedBy }
     if (next.stoppedBy !== undefined) this.#markStopped(deploy, next.stoppedBy)
     deploy.expiry?.cancel()
-    if (next.end !== undefined) this.#end(deploy, next.end)
+    if (next.end !== undefined) this.#end(deploy)
     else deploy.expiry = this.#deps.clock.after(SILENCE_MS, () => this.#expire(deploy))
     if (JSON.stringify(this.jobs()) !== before) this.#changes.notify()
     return { stoppedBy: deploy.progress.stoppedBy }
   }
 
+  /** Lets the current hosts finish, and no other host begin. @throws NotFoundError */
   stop(service: string, user = 'operator'): void {
     const running = this.#running().filter(({ progress }) => progress.service === service)
     if (running.length === 0) throw new NotFoundError(`no deploy of ${service} runs`)
     for (const deploy of running) this.#markStopped(deploy, user)
     this.#changes.notify()
+  }
+
+  /** Writes how far a deploy came. Without an `end`, it has only fallen silent. */
+  recordEnd(progress: DeployProgress): void {
+    this.#recordDeploy(progress, outcomeOf(progress))
   }
 
   [Symbol.dispose](): void {
@@ -90,14 +101,13 @@ export class Deploys implements Disposable {
   }
 
   #expire(deploy: Deploy): void {
-    this.#end(deploy, 'the command no longer reports')
+    this.#end(deploy)
     this.#changes.notify()
   }
 
-  #end(deploy: Deploy, how: string): void {
+  #end(deploy: Deploy): void {
     deploy.expiry = undefined
-    const { progress } = deploy
-    this.#recordDeploy(progress, how === 'done' ? how : `${how}; ${countText(progress)}`)
+    this.recordEnd(deploy.progress)
   }
 
   #recordDeploy({ user: actor = 'operator', service }: DeployProgress, outcome: string): void {
@@ -114,6 +124,18 @@ function jobOf(progress: DeployProgress): ReportJob {
   const path = `/v1/deploy?${new URLSearchParams({ service }).toString()}`
   const command = `muster restart ${service} --stop`
   return { ...job, stop: { label: 'Stop after this host', command, method: 'DELETE', path } }
+}
+
+function outcomeOf(progress: DeployProgress): string {
+  const { end, service, now, problem, skipsRelease } = progress
+  if (end === 'done') return end
+  const place = problem ? `; ${problem}` : now ? `; it was at ${now}` : ''
+  const howFar = `${countText(progress)}${place}`
+  if (end === 'failed' || end === 'stopped' || end === 'interrupted') return `${end}; ${howFar}`
+  const how =
+    end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'has stopped' : 'was killed'
+  const command = `muster restart ${service} --everywhere${skipsRelease ? ' --no-release' : ''}`
+  return `its agent ${how}; ${howFar}. To finish it: ${command}`
 }
 
 function countText({ done, total }: DeployProgress): string {

@@ -30,7 +30,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     const { warning, instances } = deps
     if (warning?.code === 'turn-waits') return report(warning)
     const isStopping = instances.some(({ state }) => state === 'stopping')
-    const problem = instances.find(one => one.successorProblem !== undefined)?.successorProblem
+    const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
     if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
     const { open = 0, remainingMs = 0, isLast } = deps.course?.waitsFor ?? {}
     // The command prints each new sentence, so the time changes only every 10 s.
@@ -93,7 +93,8 @@ async function inTraffic(
 }
 
 function sumOf(answers: readonly PoolAnswer[]): TrafficReport {
-  const sum = (count: keyof TrafficReport) => answers.reduce((total, one) => total + one[count], 0)
+  const sum = (count: keyof TrafficReport) =>
+    answers.reduce((total, answer) => total + answer[count], 0)
   return {
     requests: sum('requests'),
     errors5xx: sum('errors5xx'),

@@ -102,6 +102,7 @@ const below: Record<string, readonly string[]> = {
   ],
   cli: [
     'agent',
+    'deploy',
     'config',
     'messages',
     'api',
@@ -138,6 +139,7 @@ const order: Record<string, readonly string[]> = {
   cluster: ['drivers', 'tags', 'peers', 'joining', '.'],
   providers: ['drivers', 'routes', '.', 'gossip', 'docker', 'file'],
   drain: ['drivers', '.'],
+  deploy: ['drivers', '.'],
   diagnostics: ['findings', 'traffic', 'why', 'report'],
   agent: [
     'drivers',
@@ -223,9 +225,11 @@ test('a module imports only modules below it', () => {
 // schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
 // api/server.ts loads zod, which the clients of the API must not.
+// deploy/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
-    /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to) || ['config/settings.ts', 'api/server.ts'].includes(to)
+    /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to) ||
+    ['config/settings.ts', 'api/server.ts', 'deploy/client.ts'].includes(to)
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),
   )

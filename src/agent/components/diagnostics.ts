@@ -1,5 +1,5 @@
 import { metricsText } from '../../api/server.ts'
-import type { Deploys } from '../../deploy/index.ts'
+import type { ReportedDeploys } from '../../deploy/index.ts'
 import {
   answerWhy,
   askForVerdict,
@@ -18,7 +18,7 @@ import type { NodeContext } from './context.ts'
 interface DiagnosedParts extends BalancerParts {
   readonly configuring: Configuring
   readonly drains: OperatorDrains
-  readonly deploys: Deploys
+  readonly deploys: ReportedDeploys
 }
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */

@@ -1,4 +1,5 @@
-import { Deploys, Releases } from '../../deploy/index.ts'
+import { join } from 'node:path'
+import { type ReportedDeploys, startDeploys } from '../../deploy/index.ts'
 import { drainCommands, OperatorDrains } from '../../drain/index.ts'
 import type { ContainerWatcher } from '../../providers/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
@@ -48,27 +49,19 @@ export function manageDrains(node: NodeContext, balancing: Balancing | undefined
 }
 
 /** Lets operators deploy a new version. */
-export function manageDeploys(node: NodeContext): Deploys {
-  const { scope, components, readConfig } = node
-  const deploys = scope.use(new Deploys(node))
-  const releases = new Releases({ ...node, servicesInFiles: () => readConfig().services })
-  components.add({
-    api: {
-      'POST /v1/release': request => releases.begin(request, 'in-force'),
-      'POST /v1/planned-release': request => releases.begin(request, 'files'),
-      'GET /v1/release': ({ id, after = 0 }) => releases.report(id, after),
-      'DELETE /v1/release': ({ id }) => {
-        releases.stop(id)
-        return { stop: 'begun' }
-      },
-      'POST /v1/deploy': progress => deploys.report(progress),
-      'DELETE /v1/deploy': ({ service, user }) => {
-        deploys.stop(service, user)
-        return { stop: 'begun' }
-      },
+export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys> {
+  const { config, scope, components, readConfig } = node
+  const { handlers, reported, stop } = await startDeploys(
+    {
+      ...node,
+      socket: config.api.socket,
+      path: join(config.state_dir, 'deploys.json'),
+      servicesInFiles: () => readConfig().services,
     },
-  })
-  return deploys
+    scope,
+  )
+  components.add({ api: handlers, prepareToLeave: stop, stop })
+  return reported
 }
 
 /** Ends the agent when its main service has failed for good. Then a container ends, too. */

@@ -13,3 +13,12 @@ export const HISTORY_KINDS = [
 ] as const
 
 export const ROLES = ['operator', 'viewer', 'metrics'] as const
+
+export const DEPLOY_ENDS = [
+  'done',
+  'failed',
+  'stopped',
+  'interrupted',
+  'agent-stopped',
+  'agent-killed',
+] as const

@@ -1,5 +1,6 @@
 import * as z from 'zod'
-import { type Infer, integer, text, texts, Why } from './common.ts'
+import { boolean, type Infer, integer, isoTime, text, texts, Why } from './common.ts'
+import { DEPLOY_ENDS } from './constants.ts'
 
 export const TrafficReport = z.object({
   requests: integer,
@@ -48,3 +49,86 @@ export const ReleaseBegun = z.object({ id: text })
 export const StopBegun = z.object({ stop: z.literal('begun') })
 
 export const DeployNoted = z.object({ stoppedBy: text.optional() })
+
+export const RolloutOutcome = RolloutReport.extend({
+  state: z
+    .enum(['running', 'done', 'failed', 'stuck'])
+    .describe('`stuck`: nothing has failed, but nothing has gone on for a minute.'),
+}).describe('The replacement of a service, as somebody who has waited for it saw it last.')
+export type RolloutOutcome = Infer<typeof RolloutOutcome>
+
+export const HostOutcome = RolloutOutcome.extend({ node: text }).describe(
+  'A host whose restart a deploy has begun.',
+)
+export type HostOutcome = Infer<typeof HostOutcome>
+
+export const MissedHost = z
+  .object({
+    node: text,
+    isDrained: boolean.describe('The deploy has drained it, so that its old version gets no requests.'),
+    problem: text.optional().describe('Why it could not be drained.'),
+  })
+  .describe('A host that was dead during a deploy.')
+export type MissedHost = Infer<typeof MissedHost>
+
+const releaseEvents = [
+  z.object({ code: z.literal('release-begun') }),
+  z.object({ code: z.literal('release-output'), missing: integer, lines: texts }),
+  z.object({ code: z.literal('release-stopping') }),
+  z.object({
+    code: z.literal('release-ended'),
+    state: z.enum(['done', 'failed', 'unknown']),
+    sentence: text,
+  }),
+] as const
+export type ReleaseEvent = Infer<(typeof releaseEvents)[number]>
+
+export const DeployEvent = z
+  .discriminatedUnion('code', [
+    z.object({ code: z.literal('planned'), hosts: texts }),
+    ...releaseEvents,
+    z.object({ code: z.literal('hosts-begun'), hosts: texts }),
+    z.object({ code: z.literal('host-progress'), node: text, sentence: text }),
+    z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
+    z.object({ code: z.literal('host-ended'), host: HostOutcome }),
+  ])
+  .describe('A step of a deploy.')
+export type DeployEvent = Infer<typeof DeployEvent>
+
+export const DeployBegun = z.object({
+  id: text.describe('Not the `id` of the request if a deploy of the service runs already.'),
+  node: text.describe('The host whose agent runs the deploy.'),
+})
+export type DeployBegun = Infer<typeof DeployBegun>
+
+export const DeployReport = z
+  .object({
+    id: text,
+    service: text,
+    user: text,
+    since: isoTime,
+    pools: texts,
+    hasRelease: boolean.describe('The service has a command `release`.'),
+    releaseHost: text.optional().describe('Runs that command. Absent: it is left out.'),
+    release: z
+      .enum(['done', 'failed', 'unknown'])
+      .optional()
+      .describe('The result of that command, as soon as it has begun.'),
+    hosts: z.array(HostOutcome),
+    unchanged: texts.describe('The hosts that have not begun.'),
+    missed: z.array(MissedHost).describe('Empty until the end.'),
+    stoppedBy: text.optional(),
+    error: z
+      .object({ message: text, isRefused: boolean })
+      .optional()
+      .describe('Why the deploy could not go on, for example because the release did not begin.'),
+    end: z
+      .enum(DEPLOY_ENDS)
+      .optional()
+      .describe('Absent while it runs. `interrupted`: by Ctrl-C. `stopped`: by `DELETE /v1/deploy`.'),
+    events: z.array(DeployEvent).describe('The new events. Of very many, the first are missing.'),
+    count: integer.describe('The number of all events so far: `after` for the next request.'),
+  })
+  .describe('How far a deploy has come.')
+export type DeployReport = Infer<typeof DeployReport>
+export type DeployEnd = (typeof DEPLOY_ENDS)[number]

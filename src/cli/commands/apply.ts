@@ -6,7 +6,7 @@ import { EXIT } from '../output/exit.ts'
 import { interruptSignal, printMessage } from '../output/output.ts'
 import { hasBalancer, printResult } from '../output/plan-text.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { printReleaseLeftOut, runRelease } from './release.ts'
+import { printReleaseLeftOut, releaseAndReport } from './release.ts'
 import { waitAndReport } from './restart.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -67,6 +67,6 @@ async function runReleases(options: ApplyOptions): Promise<boolean> {
     printMessage('no release runs: no service that has one gets a new instance')
   const signal = interruptSignal()
   for (const service of releases)
-    if (!(await runRelease({ socket, service }, signal, 'POST /v1/planned-release'))) return false
+    if (!(await releaseAndReport({ socket, service }, signal, 'files'))) return false
   return true
 }

@@ -1,18 +1,260 @@
-import { expect, test } from 'vitest'
-import { errorProblem } from './restart-everywhere.ts'
+/** The command and the agent's deploy, with a real API between them. The hosts are scripted. */
+import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { until } from '../../../lab/harness/wait.ts'
+import { type ApiBackend, apiRequest, RefusedError } from '../../api/index.ts'
+import { startApi } from '../../api/server.ts'
+import { type Clock, deferred, Scope, seededRandom, silentLog, systemClock } from '../../base/index.ts'
+import { startDeploys } from '../../deploy/index.ts'
+import { type RestartOptions, runRestart } from './restart.ts'
 
-const counts = (requests: number, errors5xx: number, otherRequests = 0, otherErrors5xx = 0) => ({
-  ...{ requests, errors5xx, otherRequests, otherErrors5xx },
+/** The watch of the first host takes a twentieth of its time. The time limits stay. */
+function quickClock(): Clock {
+  let skippedMs = 0
+  const after: Clock['after'] = (ms, run) => {
+    if (ms > 1_000) return systemClock.after(ms, run)
+    return systemClock.after(ms / 20, () => {
+      skippedMs += ms / 2
+      run()
+    })
+  }
+  return { ...systemClock, nowMs: () => skippedMs, after }
+}
+
+const READY = {
+  service: 'web',
+  state: 'done',
+  sentence: 'ready',
+  why: { code: 'rollout-done' },
+  output: [],
+}
+const STARTING = { ...READY, state: 'running', sentence: 'starting', why: { code: 'rollout-starting' } }
+const memberOf = (name: string, status = 'alive', pool = 'web') => ({
+  name,
+  status,
+  tags: { [`pool.${pool}`]: '3000' },
 })
 
-test('a new version is bad if it answers many more errors than the other servers', () => {
-  const before = counts(1_000, 0, 3_000, 10)
-  expect(errorProblem(before, counts(1_100, 20, 3_300, 10))).toMatch(/^20 of 100 requests/)
-  expect(errorProblem(before, counts(1_100, 4, 3_300, 10))).toBeUndefined()
-  expect(errorProblem(before, counts(1_100, 20, 3_300, 70))).toBeUndefined() // the others fail, too
+/** Answers of the hosts, by endpoint. */
+type Script = Readonly<Record<string, (node: string, request: Record<string, string>) => unknown>>
+
+/** Starts the agent of `web-1`, in a ring with `web-2` and `web-3`. */
+async function standUp(script: Script = {}) {
+  const directory = mkdtempSync(join(tmpdir(), 'deploy-'))
+  const [socket, path] = [join(directory, 'a.sock'), join(directory, 'deploys.json')]
+  const restarted: string[] = []
+  const history: string[] = []
+  const answers: Script = {
+    'GET /v1/members': () => ({ members: ['web-1', 'web-2', 'web-3'].map(name => memberOf(name)) }),
+    'GET /v1/status': () => ({ services: [{ name: 'web', state: 'ready', pool: 'web' }] }),
+    'POST /v1/restart': node => ({ count: restarted.push(node) }),
+    'GET /v1/rollout': () => READY,
+    ...script,
+  }
+  const askNode: ApiBackend['askNode'] = async (node, { method, path: url }) => {
+    const { pathname, searchParams } = new URL(url, 'http://host')
+    const body = await answers[`${method} ${pathname}`]?.(node, Object.fromEntries(searchParams))
+    return { status: body === undefined ? 404 : 200, body: body ?? {} }
+  }
+  const localAnswers = Object.entries(answers)
+    .filter(([endpoint]) => endpoint !== 'GET /v1/deploy')
+    .map(([endpoint, answer]) => [
+      endpoint,
+      (request: Record<string, string>) => answer('web-1', request),
+    ])
+  const append = (entry: object) => history.push(Object.values(entry).slice(2).join(': '))
+  const startAgent = async () => {
+    const scope = new Scope()
+    const host = { node: 'web-1', supervisor: {} as never, servicesInFiles: () => [] }
+    const deps = { clock: quickClock(), log: silentLog, random: seededRandom(1), journal: { append } }
+    let backend: ApiBackend | undefined
+    scope.use(await startApi({ socketPath: socket }, { log: silentLog, backend: () => backend }))
+    const { handlers, stop } = await startDeploys({ ...host, ...deps, socket, path }, scope)
+    backend = { node: 'web-1', askNode, handlers: { ...handlers, ...Object.fromEntries(localAnswers) } }
+    onTestFinished(() => scope[Symbol.asyncDispose]())
+    return { stop, end: () => scope[Symbol.asyncDispose]() }
+  }
+
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  const stdout = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+  const textOf = ({ mock }: typeof stderr) => mock.calls.map(([text]) => String(text)).join('')
+  const listenersBefore = [...process.listeners('SIGINT'), ...process.listeners('SIGTERM')]
+  onTestFinished(() => {
+    for (const signal of ['SIGINT', 'SIGTERM'] as const)
+      for (const listener of process.listeners(signal))
+        if (!listenersBefore.includes(listener)) process.off(signal, listener)
+    vi.restoreAllMocks()
+    process.exitCode = undefined
+    rmSync(directory, { recursive: true })
+  })
+  const run = async (options: Partial<RestartOptions> = {}) => {
+    await runRestart({ socket, everywhere: true, wait: true, ...options }, 'web')
+    return { stderr: textOf(stderr), stdout: textOf(stdout), exit: process.exitCode ?? 0 }
+  }
+  const untilTold = (words: string) => until(() => textOf(stderr).includes(words))
+  return { agent: await startAgent(), startAgent, socket, path, run, untilTold, restarted, history }
+}
+
+const HANGS_AT_SECOND: Script = { 'GET /v1/rollout': node => (node === 'web-2' ? STARTING : READY) }
+const WITH_RELEASE: Script = {
+  'GET /v1/status': () => ({ services: [{ name: 'web', state: 'ready', hasRelease: true }] }),
+  'POST /v1/release': () => ({ id: 'r' }),
+  'GET /v1/release': () => ({ state: 'done', lines: ['migrated'], count: 1 }),
+}
+
+test('restart --everywhere names and drains the dead hosts of the pool, which keep their version', async () => {
+  const members = [memberOf('web-1'), memberOf('web-2', 'failed'), memberOf('db-1', 'failed', 'db')]
+  const drained: string[] = []
+  const { run } = await standUp({
+    'GET /v1/members': () => ({ members }),
+    'POST /v1/drain': (_node, { pool, server }) => ({ count: drained.push(`${pool}/${server}`) }),
+  })
+  const { stderr, exit } = await run()
+  expect(stderr).toContain('restarting web on web-1\n')
+  expect(stderr).toContain('web-2 does not answer, so it keeps its version, and gets no requests')
+  expect(drained).toEqual(['web/web-2'])
+  expect(stderr).not.toContain('db-1')
+  expect(exit).toBe(0)
 })
 
-test('a bad version is found even if HAProxy is reloaded meanwhile and counts from 0', () => {
-  const before = counts(1_000, 0, 3_000, 10)
-  expect(errorProblem(before, counts(100, 20, 300, 0))).toMatch(/^20 of 100 requests/)
+test('restart --everywhere also restarts a host that comes back meanwhile', async () => {
+  const { run, restarted } = await standUp({
+    'GET /v1/members': (): object => ({
+      members: [memberOf('web-1'), memberOf('web-2', restarted.length === 0 ? 'failed' : 'alive')],
+    }),
+  })
+  expect((await run()).stderr).toMatch(/web-1: ready[^]*web-2: ready\n$/)
+})
+
+test('Ctrl-C while the first host is watched does not say that its restart goes on', async () => {
+  let asked = 0
+  const { run, untilTold } = await standUp({
+    'GET /v1/rollout': () => (++asked === 1 ? READY : deferred().promise),
+  })
+  const command = run()
+  await untilTold('watching it')
+  process.emit('SIGINT')
+  expect((await command).stderr).toMatch(/\ninterrupted\nnot restarted, .*: web-2 and web-3\n$/)
+})
+
+test('Ctrl-C ends the deploy, and the command and the history say where', async () => {
+  const { run, untilTold, restarted, history } = await standUp(HANGS_AT_SECOND)
+  const command = run()
+  await untilTold('web-2: starting')
+  process.emit('SIGINT')
+  const { stderr, exit } = await command
+  expect(stderr).toMatch(/interrupted; the restart on web-2 goes on.*\nnot restarted, .*: web-3\n$/)
+  expect({ restarted, exit }).toEqual({ restarted: ['web-1', 'web-2'], exit: 1 })
+  expect(history.at(-1)).toContain('interrupted; 1 of 3 hosts done; it was at web-2')
+})
+
+test('no host begins after a Ctrl-C that came while the deploy was planned', async () => {
+  const [asked, interrupted] = [deferred(), deferred()]
+  const { run, restarted } = await standUp({
+    'GET /v1/deploy': () => {
+      asked.resolve()
+      return interrupted.promise
+    },
+  })
+  const aborts = vi.spyOn(AbortController.prototype, 'abort')
+  const command = run()
+  await asked.promise
+  process.emit('SIGINT')
+  await until(() => aborts.mock.calls.length >= 2) // in the command, and in the agent
+  interrupted.resolve()
+  expect((await command).stderr).toContain('still runs there: web-1, web-2 and web-3')
+  expect(restarted).toEqual([])
+})
+
+test('restart --everywhere also watches the only host, and fails if the new version crashes', async () => {
+  const rollouts = [
+    READY,
+    { ...READY, state: 'failed', sentence: 'exit status 1: "Error: no database"' },
+  ]
+  const { run, history } = await standUp({
+    'GET /v1/members': () => ({ members: [memberOf('web-1')] }),
+    'GET /v1/rollout': () => rollouts.shift(),
+  })
+  const { stderr, exit } = await run()
+  expect(stderr).toContain('web-1 failed: exit status 1: "Error: no database"')
+  expect(exit).toBe(1)
+  expect(history.at(-1)).toContain('failed; 0 of 1 host done; web-1: exit status 1')
+})
+
+test('a command after the end of a deploy starts a new one, and prints the hosts as JSON', async () => {
+  const { run, restarted } = await standUp()
+  await run()
+  const { stdout } = await run({ output: 'json', atOnce: '2' })
+  const hosts = ['web-1', 'web-2', 'web-3'].map(node => ({ node, ...READY }))
+  expect(JSON.parse(stdout)).toEqual({ hosts, unchanged: [] })
+  expect(restarted).toHaveLength(6)
+})
+
+test('Ctrl-C in a command that only follows a deploy does not stop it, and --stop does without a balancer', async () => {
+  let isReady = false
+  const { run, socket, untilTold, restarted, history } = await standUp({
+    'GET /v1/rollout': () => (isReady ? READY : STARTING),
+  })
+  await apiRequest(socket, 'POST /v1/deploy', { id: 'a', service: 'web', user: 'anna' })
+  const follower = run()
+  await untilTold('web-1: starting')
+  process.emit('SIGINT')
+  expect((await follower).stderr).toMatch(
+    /^a deploy of web runs already: anna began it on web-1[^]*the deploy goes on/,
+  )
+  await runRestart({ socket, stop: true, wait: true }, 'web')
+  isReady = true
+  await until(() => history.at(-1)?.endsWith('stopped; 1 of 3 hosts done') === true)
+  expect(restarted).toEqual(['web-1'])
+})
+
+test('a release that its host refuses is an error of the command, and nothing is restarted', async () => {
+  const refuse = () => Promise.reject(new RefusedError('the release of web still runs'))
+  const { run, restarted } = await standUp({ ...WITH_RELEASE, 'POST /v1/release': refuse })
+  await expect(run()).rejects.toThrow(new RefusedError('the release of web still runs'))
+  expect(restarted).toEqual([])
+})
+
+test('if the agent is stopped, the command and the history say how far the deploy came and what finishes it', async () => {
+  const { run, agent, untilTold, history } = await standUp({ ...WITH_RELEASE, ...HANGS_AT_SECOND })
+  const command = run()
+  await untilTold('web-2: starting')
+  await agent.stop()
+  const { stderr, exit } = await command
+  expect(stderr.split('\n').slice(-5, -1)).toEqual([
+    'the agent of web-1 has stopped. The deploy has ended with it: 1 of 3 hosts done',
+    'the result of the restart on web-2 is not known',
+    'not restarted, so the old version still runs there: web-3',
+    'to finish the deploy: muster restart web --everywhere --no-release',
+  ])
+  expect(exit).toBe(1)
+  expect(history.at(-1)).toContain(
+    'its agent has stopped; 1 of 3 hosts done; it was at web-2. To finish it: muster restart web --everywhere --no-release',
+  )
+})
+
+test('the next agent writes once into the history how far the deploy of a killed agent came', async () => {
+  const { agent, startAgent, socket, path, restarted, history } = await standUp(HANGS_AT_SECOND)
+  await apiRequest(socket, 'POST /v1/deploy', { id: 'a', service: 'web' })
+  await until(() => restarted.includes('web-2'))
+  copyFileSync(path, `${path}.at-kill`)
+  await agent.end()
+  copyFileSync(`${path}.at-kill`, path)
+  history.length = 0
+  await (await startAgent()).end()
+  await startAgent()
+  expect(history).toEqual([
+    expect.stringContaining('its agent was killed; 1 of 3 hosts done; it was at web-2'),
+  ])
+  expect(restarted).toEqual(['web-1', 'web-2'])
+})
+
+test('a damaged file of deploys keeps no deploy from running', async () => {
+  const { agent, startAgent, path, run } = await standUp()
+  await agent.end()
+  writeFileSync(path, '[{"id":1}]')
+  await startAgent()
+  expect((await run()).exit).toBe(0)
 })

@@ -1,16 +1,17 @@
-import { apiRequest } from '../../api/index.ts'
+import { apiRequest, type RolloutOutcome } from '../../api/index.ts'
+import { systemClock } from '../../base/index.ts'
+import { waitForRollout } from '../../deploy/client.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { stopDeploy } from '../client/deploy-reporter.ts'
-import { findingsIn } from './doctor.ts'
+import { toInteger } from '../options/to-integer.ts'
+import { userName } from '../options/user-name.ts'
+import { outcomeText } from '../output/deploy-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, printJson, printMessage, report } from '../output/output.ts'
-import { printReleaseLeftOut, runRelease } from './release.ts'
-import { restartEverywhere } from './restart-everywhere.ts'
-import { type RolloutOutcome, waitForRollout } from '../client/rollout-wait.ts'
-import { printable, printableLines } from '../output/table.ts'
-import { toInteger } from '../options/to-integer.ts'
+import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { userName } from '../options/user-name.ts'
+import { warnIfPoolIsEmpty } from './empty-pool.ts'
+import { printReleaseLeftOut, releaseAndReport } from './release.ts'
+import { restartEverywhere, stopDeploy } from './restart-everywhere.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -27,7 +28,8 @@ export const command: CommandSpec = {
     'Open requests finish first. The last server of a pool waits until another one is back; to restart it ' +
     'anyway, run the command again.\n\n' +
     'With --everywhere, the first host that does not get ready ends the restart, and the others keep ' +
-    'the old version.\n\nExit status 0: all are ready. 1: one is not.',
+    'the old version. The agent does the work, so a lost terminal stops nothing: run the command again ' +
+    'to follow it. Ctrl-C in the first command stops it.\n\nExit status 0: all are ready. 1: one is not.',
   examples: ['muster restart web', 'muster restart web --on web-2', 'muster restart web --everywhere'],
   connection: 'api',
   run: (options, [service = '']) => runRestart(options as RestartOptions, service),
@@ -45,7 +47,7 @@ export interface RestartOptions extends ApiOptions {
 
 /** Replaces the running instances of a service, here, on another host, or on all hosts that run it. */
 export async function runRestart(options: RestartOptions, service: string): Promise<void> {
-  if ([options.on, options.everywhere, options.stop].filter(one => one !== undefined).length > 1)
+  if ([options.on, options.everywhere, options.stop].filter(given => given !== undefined).length > 1)
     throw new UsageError('give only one of --on, --everywhere and --stop')
   // An unset shell variable must not restart this host's instance.
   if (options.on === '') throw new UsageError('--on: the name of the host is empty')
@@ -63,12 +65,15 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     return report(options, sentence, { service })
   }
   const host = options.on === undefined ? {} : { node: options.on }
-  if (options.release === true && !(await runRelease({ ...host, socket, service }, interruptSignal())))
+  if (
+    options.release === true &&
+    !(await releaseAndReport({ ...host, socket, service }, interruptSignal()))
+  )
     return
   const { services } = await apiRequest(socket, 'GET /v1/status', host).catch(() => ({ services: [] }))
   const instances = services.filter(({ name }) => name === service)
   await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userName() })
-  if (options.release === undefined && instances.some(one => one.hasRelease))
+  if (options.release === undefined && instances.some(({ hasRelease }) => hasRelease))
     printReleaseLeftOut(service)
   if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })
   if (await waitAndReport(options, [service], host)) return
@@ -91,42 +96,18 @@ export async function waitAndReport(
   const signal = interruptSignal()
   const outcomes: RolloutOutcome[] = []
   for (const service of services) {
-    const outcome = await waitForRollout({ ...host, socket: socketOf(options), service }, signal)
+    const name = printable(host.node ?? service)
+    const target = { ...host, socket: socketOf(options), clock: systemClock, service }
+    const outcome = await waitForRollout(target, signal, sentence =>
+      printMessage(`${name}: ${printable(sentence)}`),
+    )
     outcomes.push(outcome)
     if (signal.aborted) break
-    if (formatOf(options) === 'text')
-      printMessage(outcomeText(printable(host.node ?? service), outcome))
+    if (formatOf(options) === 'text') printMessage(outcomeText(name, outcome))
   }
   if (formatOf(options) === 'json') printJson({ services: outcomes })
   if (signal.aborted) printMessage('interrupted; the restart goes on: muster status shows it')
   const areReady = outcomes.every(({ state }) => state === 'done')
   if (!areReady) process.exitCode = EXIT.failed
   return areReady
-}
-
-/** Says after a failed restart that users are affected, if one of the service's pools has no server left. */
-export async function warnIfPoolIsEmpty(socket: string, pools: readonly string[]): Promise<void> {
-  const report = await apiRequest(socket, 'GET /v1/why').catch(() => undefined)
-  const findings = report === undefined ? [] : findingsIn(report).details
-  const empty = findings.find(({ code, about }) => code === 'pool-empty' && pools.includes(about))
-  if (empty === undefined) return
-  printMessage(
-    `users are affected: pool ${printable(empty.about)} has no server in traffic. To keep the old version until a new one is ready, set \`port: auto\``,
-  )
-}
-
-/** @param name the service, or its host if the command is about other hosts */
-export function outcomeText(name: string, outcome: RolloutOutcome): string {
-  const { state, sentence, why, output, service } = outcome
-  if (state === 'done') return `${name}: ${printable(sentence)}`
-  if (state === 'stuck') {
-    const hint = why.code === 'turn-waits' ? '. To replace it anyway, run the command again' : ''
-    return `${name} has waited for a minute: ${printable(sentence)}${hint}`
-  }
-  const lines = output.map(line => `  ${printableLines(line)}`)
-  return [
-    `${name} failed: ${printable(sentence)}`,
-    ...lines,
-    `To see more: muster why ${service}`,
-  ].join('\n')
 }

@@ -1,7 +1,7 @@
 import { apiRequest, NotFoundError, type ReportMoment } from '../../api/index.ts'
 import { messageOf, sleep, systemClock } from '../../base/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { balancersAmong } from '../client/deploy-reporter.ts'
+import { balancersAmong } from '../client/balancers.ts'
 import { formatOf, interruptSignal, print, printJson, usesColour } from '../output/output.ts'
 import { lineText, type Size, silenceLines, reportLines, sourceText } from '../output/top-text.ts'
 import type { CommandSpec } from '../options/command-spec.ts'

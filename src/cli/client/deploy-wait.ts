@@ -1,0 +1,69 @@
+import { apiRequest, type DeployBegun, type DeployReport } from '../../api/index.ts'
+import { formatCount, messageOf, sleep, systemClock } from '../../base/index.ts'
+import { isSilence, PATIENCE_MS } from '../../deploy/client.ts'
+import { eventLines, followingText } from '../output/deploy-text.ts'
+import { printMessage } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+
+interface FollowedDeploy extends DeployBegun {
+  readonly socket: string
+  readonly service: string
+  /** True if this command has started the deploy. Only then does Ctrl-C interrupt it. */
+  readonly isOwn: boolean
+}
+
+/** How long the agent may wait for news before it answers. */
+const WAIT_MS = 5_000
+const RETRY_MS = 500
+
+/**
+ * Prints the events of a deploy until it ends. Waits a minute for an agent that does not answer, because
+ * the next agent knows how far the deploy came.
+ * @param signal aborted by Ctrl-C
+ * @returns the last report. It has no `end` if the deploy is out of sight, or was only followed until Ctrl-C
+ */
+export async function followDeploy(
+  deploy: FollowedDeploy,
+  signal: AbortSignal,
+): Promise<DeployReport | undefined> {
+  const { socket, service, id, node, isOwn } = deploy
+  let last: DeployReport | undefined
+  let silentSinceMs: number | undefined
+  while (last?.end === undefined && (isOwn || !signal.aborted)) {
+    const isInterrupted = signal.aborted
+    try {
+      if (isInterrupted) await apiRequest(socket, 'POST /v1/deploy-interrupt', { id })
+      const request = { service, id, node, after: last?.count ?? 0, wait: WAIT_MS }
+      const next = await apiRequest(
+        socket,
+        'GET /v1/deploy',
+        request,
+        isInterrupted ? undefined : signal,
+      )
+      if (last === undefined && !isOwn) printMessage(followingText(next, node))
+      printEvents(next, request.after)
+      last = next
+      silentSinceMs = undefined
+    } catch (failure) {
+      if (signal.aborted && !isInterrupted) continue
+      const hasWaited = systemClock.nowMs() - (silentSinceMs ?? systemClock.nowMs()) > PATIENCE_MS
+      if (!isSilence(failure) || isInterrupted || hasWaited) {
+        printMessage(printable(messageOf(failure)))
+        break
+      }
+      if (silentSinceMs === undefined)
+        printMessage(
+          `the agent of ${printable(node)} runs the deploy, and does not answer; waiting for a minute`,
+        )
+      silentSinceMs ??= systemClock.nowMs()
+      await sleep(systemClock, RETRY_MS, signal).catch(() => undefined)
+    }
+  }
+  return last
+}
+
+function printEvents(deploy: DeployReport, after: number): void {
+  const missing = deploy.count - after - deploy.events.length
+  if (missing > 0) printMessage(`… ${formatCount(missing, 'earlier step')}`)
+  for (const event of deploy.events) for (const line of eventLines(event, deploy)) printMessage(line)
+}

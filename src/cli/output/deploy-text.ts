@@ -1,0 +1,123 @@
+/** The sentences about restarts, releases and deploys. */
+import type {
+  DeployEvent,
+  DeployReport,
+  MissedHost,
+  ReleaseEvent,
+  RolloutOutcome,
+} from '../../api/index.ts'
+import { formatAge, formatCount } from '../../base/index.ts'
+import { skipsRelease } from '../../deploy/client.ts'
+import { joinNames } from './drain-text.ts'
+import { printable, printableLines } from './table.ts'
+
+/** @param name the service, or its host if the command is about other hosts */
+export function outcomeText(name: string, outcome: RolloutOutcome): string {
+  const { state, sentence, why, output, service } = outcome
+  if (state === 'done') return `${name}: ${printable(sentence)}`
+  if (state === 'stuck') {
+    const hint = why.code === 'turn-waits' ? '. To replace it anyway, run the command again' : ''
+    return `${name} has waited for a minute: ${printable(sentence)}${hint}`
+  }
+  const lines = output.map(line => `  ${printableLines(line)}`)
+  return [
+    `${name} failed: ${printable(sentence)}`,
+    ...lines,
+    `To see more: muster why ${printable(service)}`,
+  ].join('\n')
+}
+
+/** @param node the host of the release. Undefined: this one */
+export function releaseLines(event: ReleaseEvent, service: string, node: string | undefined): string[] {
+  const name = printable(`the release of ${service}${node === undefined ? '' : ` on ${node}`}`)
+  switch (event.code) {
+    case 'release-begun':
+      return [`${name} runs`]
+    case 'release-output': {
+      const lines = event.lines.map(line => `  ${printableLines(line)}`)
+      if (event.missing <= 0) return lines
+      return [printable(`  … ${formatCount(event.missing, 'line')}, which muster logs shows`), ...lines]
+    }
+    case 'release-stopping':
+      return ['interrupted; waiting until the command has stopped']
+    case 'release-ended': {
+      if (event.state === 'done') return [`${name} is done`]
+      const verb = event.state === 'failed' ? 'failed' : 'is out of sight'
+      return [`${name} ${verb}: ${printable(event.sentence)}`]
+    }
+  }
+}
+
+/** Returns the lines that tell a step of a deploy. */
+export function eventLines(event: DeployEvent, { service, releaseHost }: DeployReport): string[] {
+  switch (event.code) {
+    case 'planned':
+      return [`restarting ${printable(service)} on ${joinNames(event.hosts)}`]
+    case 'hosts-begun':
+      return []
+    case 'host-progress':
+      return [printable(`${event.node}: ${event.sentence}`)]
+    case 'host-watched':
+      return [`${printable(event.node)}: ready; watching it for ${event.forMs / 1_000} s`]
+    case 'host-ended':
+      return [outcomeText(printable(event.host.node), event.host)]
+    default:
+      return releaseLines(event, service, releaseHost)
+  }
+}
+
+/** Says that a command has started nothing. @param node runs the deploy */
+export function followingText({ service, user, since }: DeployReport, node: string): string {
+  const ageMs = Math.max(0, Date.now() - Date.parse(since))
+  return printable(
+    `a deploy of ${service} runs already: ${user} began it on ${node}, ${formatAge(ageMs)} ago. This command only follows it. If you have changed files since then, run it again afterwards`,
+  )
+}
+
+/** Says where Ctrl-C has ended a deploy. */
+export function interruptedText(deploy: DeployReport): string {
+  const running = runningHosts(deploy)
+  if (running.length === 0) return 'interrupted'
+  return `interrupted; the restart on ${joinNames(running)} goes on. To continue with the others, run the command again`
+}
+
+/**
+ * Says how far a deploy came whose agent has ended, or does not tell any more.
+ * @param node runs the deploy
+ */
+export function unfinishedLines(deploy: DeployReport, node: string): string[] {
+  const { end, service, hosts, unchanged, release } = deploy
+  const done = hosts.filter(({ state }) => state === 'done').length
+  const count = `${done} of ${formatCount(hosts.length + unchanged.length, 'host')} done`
+  const how = end === 'agent-stopped' ? 'has stopped' : 'was killed, or its host went down'
+  const running = runningHosts(deploy)
+  const left =
+    end === undefined ? 'not begun by then' : 'not restarted, so the old version still runs there'
+  const command = `muster restart ${service} --everywhere${skipsRelease(deploy) ? ' --no-release' : ''}`
+  const lines = [
+    end === undefined
+      ? `it is not known how far the deploy has come. The last news from ${node}: ${count}`
+      : `the agent of ${node} ${how}. The deploy has ended with it: ${count}`,
+    release === 'unknown' &&
+      `the result of the release is not known. To see its output: muster logs ${service} --everywhere`,
+    running.length > 0 && `the result of the restart on ${joinNames(running)} is not known`,
+    unchanged.length > 0 && `${left}: ${joinNames(unchanged)}`,
+    `to finish the deploy: ${command}`,
+  ]
+  return lines.filter(line => line !== false).map(line => printable(line))
+}
+
+/** Says what to do with a host that was dead during a deploy. */
+export function missedText({ node, isDrained, problem }: MissedHost, service: string): string {
+  const state = `${node} does not answer, so it keeps its version`
+  const advice = `When it is back, run there: muster restart ${service}`
+  if (isDrained)
+    return printable(`${state}, and gets no requests. ${advice}, then: muster drain --undo ${node}`)
+  return printable(
+    `${state}. ${advice}${problem === undefined ? '' : `. It could not be drained: ${problem}`}`,
+  )
+}
+
+function runningHosts({ hosts }: DeployReport): string[] {
+  return hosts.filter(({ state }) => state === 'running').map(({ node }) => node)
+}

@@ -1,0 +1,205 @@
+import {
+  apiRequest,
+  type DeployEnd,
+  type HostOutcome,
+  type MissedHost,
+  RefusedError,
+  type RolloutOutcome,
+} from '../api/index.ts'
+import { type Clock, messageOf } from '../base/index.ts'
+import { runRelease, type Target, waitForRollout } from './client.ts'
+import { branchOf, type DeployPlan, type LostHost } from './plan.ts'
+import { progressOf, type ProgressReporter } from './progress.ts'
+import type { DeployRecord } from './record.ts'
+import { watchNewVersion } from './watch.ts'
+
+interface RunDeps {
+  readonly socket: string
+  readonly clock: Clock
+  readonly record: DeployRecord
+  readonly reporter: ProgressReporter
+  /** Saves the record for the next agent. Never rejects. */
+  readonly save: () => Promise<void>
+  /** Plans the same deploy for the ring as it is now. */
+  readonly planAgain: () => Promise<DeployPlan>
+  /** Ctrl-C: stops a release. Hosts that have begun finish by themselves, and no other begins. */
+  readonly interrupt: AbortSignal
+  /** Like `interrupt`, but a release runs on, and nothing is waited for. */
+  readonly agentStop: AbortSignal
+}
+
+/**
+ * Carries out the plan of one deploy. If a host does not get ready, crashes soon after, or answers many
+ * more errors than the others, the remaining hosts keep their version.
+ */
+export class DeployRun {
+  readonly #deps: RunDeps
+  /** Aborted by Ctrl-C, and when the agent stops. */
+  readonly #signal: AbortSignal
+  #plan: DeployPlan
+
+  constructor(plan: DeployPlan, deps: RunDeps) {
+    this.#plan = plan
+    this.#deps = deps
+    this.#signal = AbortSignal.any([deps.interrupt, deps.agentStop])
+  }
+
+  /** Resolves when the record has its `end`. Never rejects. */
+  async run(): Promise<void> {
+    const { record, reporter, agentStop, save } = this.#deps
+    try {
+      if (await this.#release()) await this.#restartHosts()
+    } catch (failure) {
+      const error = { message: messageOf(failure), isRefused: failure instanceof RefusedError }
+      if (!agentStop.aborted) record.update({ error })
+    }
+    const end = this.#end()
+    const missed: MissedHost[] = []
+    for (const host of this.#plan.lost) missed.push(await this.#keepOut(host, end))
+    // A command that sees the end must find it in the history, too.
+    await reporter.report(progressOf({ ...record.state, end }))
+    record.update({ end, missed, stoppedBy: reporter.stoppedBy })
+    await save()
+  }
+
+  /** @returns true if the deploy may go on */
+  async #release(): Promise<boolean> {
+    const { record, reporter, interrupt, agentStop, save } = this.#deps
+    const { releaseHost } = this.#plan
+    if (releaseHost === undefined || this.#signal.aborted) return true
+    record.update({ release: 'unknown' })
+    await Promise.all([save(), reporter.report(progressOf(record.state))])
+    const release = await runRelease(this.#target(releaseHost), {
+      user: record.state.user,
+      from: 'in-force',
+      interrupt,
+      signal: agentStop,
+      onEvent: event => record.add(event),
+    })
+    record.update({ release })
+    await save()
+    return release === 'done'
+  }
+
+  async #restartHosts(): Promise<void> {
+    const { record, reporter, save } = this.#deps
+    let isProved = false
+    while (record.state.unchanged.length > 0) {
+      const group = record.state.unchanged.slice(0, isProved ? this.#plan.atOnce : 1)
+      await reporter.report(progressOf(record.state, group))
+      if (this.#signal.aborted || reporter.stoppedBy !== undefined) return
+      this.#markBegun(group)
+      await save() // first, so that the next agent calls no host unchanged that has begun
+      await Promise.all(group.map(node => this.#deployTo(node, { isWatched: !isProved })))
+      await save()
+      if (this.#signal.aborted || this.#hasFailedHost()) return
+      // One host proves the new version. A drained one cannot, because it gets no requests.
+      isProved = record.state.hosts.some(({ why }) => why.code !== 'rollout-drained')
+      if (record.state.unchanged.length === 0) await this.#addReturnedHosts()
+    }
+  }
+
+  #markBegun(group: readonly string[]): void {
+    const { record } = this.#deps
+    const { hosts, unchanged } = record.state
+    const begun = group.map(node => ({ node, ...this.#outcome('running', 'begun', 'begun') }))
+    record.update({ hosts: [...hosts, ...begun], unchanged: unchanged.slice(group.length) })
+    record.add({ code: 'hosts-begun', hosts: group })
+  }
+
+  async #deployTo(node: string, { isWatched }: { readonly isWatched: boolean }): Promise<void> {
+    const { record, agentStop } = this.#deps
+    let outcome: RolloutOutcome
+    try {
+      outcome = await this.#restart(node)
+      if (isWatched && outcome.state === 'done' && outcome.why.code !== 'rollout-drained')
+        outcome = await this.#watch(node, outcome)
+    } catch (failure) {
+      if (agentStop.aborted) return // the host may have got the request
+      outcome = this.#outcome('failed', 'refused', messageOf(failure))
+    }
+    const ended: HostOutcome = { node, ...outcome }
+    record.update({ hosts: record.state.hosts.map(host => (host.node === node ? ended : host)) })
+    if (outcome.state !== 'running') record.add({ code: 'host-ended', host: ended })
+  }
+
+  async #restart(node: string): Promise<RolloutOutcome> {
+    const { socket, record, agentStop } = this.#deps
+    const { service, user } = record.state
+    await apiRequest(socket, 'POST /v1/restart', { service, node, user }, branchOf(agentStop))
+    return await waitForRollout(this.#target(node), branchOf(this.#signal), sentence =>
+      record.add({ code: 'host-progress', node, sentence }),
+    )
+  }
+
+  async #watch(node: string, before: RolloutOutcome): Promise<RolloutOutcome> {
+    const { watchMs, hosts } = this.#plan
+    this.#deps.record.add({ code: 'host-watched', node, forMs: watchMs })
+    const { outcome, problem } = await watchNewVersion(
+      this.#target(node),
+      before,
+      watchMs,
+      this.#signal,
+    )
+    if (problem === undefined) return outcome
+    const sentence = hosts.length > 1 ? `${problem}. ${await this.#reject(node)}` : problem
+    return { ...outcome, state: 'failed', sentence }
+  }
+
+  /** Takes a bad version out of traffic. @returns a sentence about the result */
+  async #reject(node: string): Promise<string> {
+    const { socket, record, agentStop } = this.#deps
+    const { service, user } = record.state
+    try {
+      await apiRequest(socket, 'POST /v1/reject', { service, node, user }, agentStop)
+      return `${node} gets no new requests until its next restart of ${service}`
+    } catch (failure) {
+      return `${node} still gets requests, because it could not be drained: ${messageOf(failure)}`
+    }
+  }
+
+  /** A host that was dead at the beginning may have come back. */
+  async #addReturnedHosts(): Promise<void> {
+    const { record, planAgain } = this.#deps
+    this.#plan = await planAgain().catch(() => this.#plan)
+    const begun = record.state.hosts.map(({ node }) => node)
+    record.update({ unchanged: this.#plan.hosts.filter(node => !begun.includes(node)) })
+  }
+
+  /** Drains a host that has missed the deploy. When it comes back with its old version, it gets no requests. */
+  async #keepOut({ node, pool, isServing }: LostHost, end: DeployEnd): Promise<MissedHost> {
+    if (isServing || end !== 'done') return { node, isDrained: false }
+    const { socket, record, agentStop } = this.#deps
+    const { service, user } = record.state
+    const reason = `it was away during muster restart ${service} --everywhere, and may have an old version`
+    try {
+      await apiRequest(socket, 'POST /v1/drain', { server: node, pool, reason, user }, agentStop)
+      return { node, isDrained: true }
+    } catch (failure) {
+      return { node, isDrained: false, problem: messageOf(failure) }
+    }
+  }
+
+  #end(): DeployEnd {
+    const { record, interrupt, agentStop } = this.#deps
+    const { hosts, unchanged, release = 'done', error } = record.state
+    if (unchanged.length === 0 && hosts.every(({ state }) => state === 'done')) return 'done'
+    if (interrupt.aborted) return 'interrupted'
+    if (this.#hasFailedHost() || release === 'failed' || error !== undefined) return 'failed'
+    if (agentStop.aborted) return 'agent-stopped'
+    return release === 'done' ? 'stopped' : 'failed'
+  }
+
+  #hasFailedHost(): boolean {
+    return this.#deps.record.state.hosts.some(({ state }) => state === 'failed' || state === 'stuck')
+  }
+
+  #outcome(state: RolloutOutcome['state'], code: string, sentence: string): RolloutOutcome {
+    return { service: this.#deps.record.state.service, state, sentence, why: { code }, output: [] }
+  }
+
+  #target(node: string): Target {
+    const { socket, clock, record } = this.#deps
+    return { socket, clock, service: record.state.service, node }
+  }
+}

@@ -1,0 +1,54 @@
+import type { Handlers } from '../api/index.ts'
+import type { Clock, Log, Scope } from '../base/index.ts'
+import type { Journal } from '../journal/index.ts'
+import { DeploysFile } from './drivers/deploys-file.ts'
+import { DeployJobs } from './jobs.ts'
+import { Releases, type ReleasesDeps } from './releases.ts'
+import { ReportedDeploys } from './reported-deploys.ts'
+
+interface DeploysDeps extends ReleasesDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly journal: Pick<Journal, 'append'>
+  /** The unix socket of this agent's API. */
+  readonly socket: string
+  /** The file that keeps how far the last deploys have come. */
+  readonly path: string
+}
+
+interface Deploys {
+  readonly handlers: Partial<Handlers>
+  readonly reported: ReportedDeploys
+  /** Ends the deploys that this agent runs. Call it as soon as the agent begins to end. */
+  readonly stop: () => Promise<void>
+}
+
+/** Lets this agent run deploys and releases, and hear of the deploys of others. */
+export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Deploys> {
+  const reported = scope.use(new ReportedDeploys(deps))
+  const releases = new Releases(deps)
+  const jobs = new DeployJobs({ ...deps, reported, file: new DeploysFile(deps.path) })
+  await jobs.load()
+  scope.defer(() => jobs.stop())
+  const handlers: Partial<Handlers> = {
+    'POST /v1/deploy': request => jobs.begin(request),
+    'GET /v1/deploy': request => jobs.report(request),
+    'POST /v1/deploy-interrupt': ({ id }) => {
+      jobs.interrupt(id)
+      return { stop: 'begun' }
+    },
+    'POST /v1/deploy-progress': progress => reported.report(progress),
+    'DELETE /v1/deploy': ({ service, user }) => {
+      reported.stop(service, user)
+      return { stop: 'begun' }
+    },
+    'POST /v1/release': request => releases.begin(request, 'in-force'),
+    'POST /v1/planned-release': request => releases.begin(request, 'files'),
+    'GET /v1/release': ({ id, after = 0 }) => releases.report(id, after),
+    'DELETE /v1/release': ({ id }) => {
+      releases.stop(id)
+      return { stop: 'begun' }
+    },
+  }
+  return { handlers, reported, stop: () => jobs.stop() }
+}
