@@ -114,20 +114,18 @@ function row(key: string, ...cells: string[]): string {
 
 function takes(schema: JsonSchema): string {
   if (schema.const !== undefined) return `\`${String(schema.const)}\``
-  if (schema.enum !== undefined) return schema.enum.map(one => `\`${String(one)}\``).join(', ')
+  if (schema.enum !== undefined) return schema.enum.map(value => `\`${String(value)}\``).join(', ')
   if (schema.anyOf !== undefined) return [...new Set(schema.anyOf.map(takes))].join(' or ')
   return WORDS[String(schema.type)] ?? 'any value'
 }
 
 const WORDS: Readonly<Record<string, string>> = {
-  ...{
-    string: 'text',
-    boolean: 'true or false',
-    integer: 'number',
-    number: 'number',
-    object: 'map',
-    array: 'list',
-  },
+  string: 'text',
+  boolean: 'true or false',
+  integer: 'number',
+  number: 'number',
+  object: 'map',
+  array: 'list',
 }
 
 function flagSection(): string[] {

@@ -50,13 +50,13 @@ export function leafOf(pem: string): X509Certificate | undefined {
  * @param trusted texts with certificates of authorities, as PEM
  */
 export function isSignedBy({ pem }: Certificate, trusted: readonly string[]): boolean {
-  const signs = (issuer: X509Certificate | undefined, one: X509Certificate) =>
-    issuer?.ca === true && one.checkIssued(issuer) && one.verify(issuer.publicKey)
+  const signs = (issuer: X509Certificate | undefined, certificate: X509Certificate) =>
+    issuer?.ca === true && certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
   try {
     const [chain, anchors] = [chainOf(pem), trusted.flatMap(chainOf)]
-    for (const [index, one] of chain.entries()) {
-      if (anchors.some(anchor => signs(anchor, one))) return true
-      if (!signs(chain[index + 1], one)) return false
+    for (const [index, certificate] of chain.entries()) {
+      if (anchors.some(anchor => signs(anchor, certificate))) return true
+      if (!signs(chain[index + 1], certificate)) return false
     }
     return false
   } catch {

@@ -102,8 +102,12 @@ export class HostState {
     const { count = 0, order } = this.attempt ?? {}
     this.#isRetryRequested = false
     this.#attempt = {
-      ...{ authority: this.authority, replaces: this.certificate?.fingerprint },
-      ...{ count: count + 1, by, atMs: nowMs, order },
+      authority: this.authority,
+      replaces: this.certificate?.fingerprint,
+      count: count + 1,
+      by,
+      atMs: nowMs,
+      order,
       hadFailedSelfCheck: this.#selfCheckFailsSinceMs !== undefined,
     }
     return this.#attempt

@@ -29,7 +29,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
   // Only a real Serf agent (`engine: serf`) reports `none`, which is not counted.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
-  const services = supervisor.services().map(one => serviceReport(one, sources.clock.wallMs()))
+  const services = supervisor.services().map(service => serviceReport(service, sources.clock.wallMs()))
   const certificates = sources.certificates().map(certificateReport)
   const balancer = balancing && {
     ...(await balancerReport(balancing, supervisor, missing)),
@@ -106,10 +106,10 @@ async function balancerReport(
           id: `${pool.name}/${memberOf({ name, port })}:${port}`,
         })),
         ...missing
-          .filter(one => one.pool === pool.name)
+          .filter(absent => absent.pool === pool.name)
           .map(({ server }) => server)
           // A server may have come while members were asked about it.
-          .filter(({ address }) => !pool.servers.some(one => formatAddress(one) === address)),
+          .filter(({ address }) => !pool.servers.some(server => formatAddress(server) === address)),
       ],
     })),
     refused,

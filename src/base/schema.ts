@@ -85,7 +85,7 @@ export const orNull = <T extends z.ZodType>(value: T) =>
  * @param rule begins the error message, for example `takes an address`
  */
 export const listOf = <T extends z.ZodType>(rule: string, item: T) =>
-  z.union([item.transform(one => [one]), z.array(item)], `${rule}, or a list of them`)
+  z.union([item.transform(value => [value]), z.array(item)], `${rule}, or a list of them`)
 
 /** A map of settings. Unknown settings are errors. */
 export const settings = <T extends z.ZodRawShape>(shape: T) =>

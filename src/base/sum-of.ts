@@ -3,5 +3,5 @@ export function sumOf<K extends string>(
   items: readonly Readonly<Record<K, number>>[],
   field: K,
 ): number {
-  return items.reduce((sum, one) => sum + one[field], 0)
+  return items.reduce((sum, item) => sum + item[field], 0)
 }

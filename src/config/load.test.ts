@@ -367,9 +367,9 @@ test('with the engine serf, gossip settings cause a warning, and `rpc` must be a
 })
 
 test('a service cannot be called haproxy, and two services of a host cannot have the same port', () => {
-  const one = 'command: a, pool: web, port: 3000'
+  const service = 'command: a, pool: web, port: 3000'
   const message = messageFor(() =>
-    load(`services:\n  haproxy: { command: a }\n  a: { ${one} }\n  b: { ${one} }\n`),
+    load(`services:\n  haproxy: { command: a }\n  a: { ${service} }\n  b: { ${service} }\n`),
   )
   expect(message).toContain(
     'muster.yaml:2:3: services.haproxy: this name is reserved for the HAProxy of "balancer"',

@@ -110,7 +110,10 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const mainService = command.length === 0 ? undefined : COMMAND_SERVICE
   return freezeDeep({
     ...config,
-    ...{ mainService, warnings, files, texts },
+    mainService,
+    warnings,
+    files,
+    texts,
     origin: { settings: userSettings, whereIs },
   })
 }
@@ -239,7 +242,9 @@ function environmentSource(env: Variables): Source {
     )
   const variables = [
     ...available.map(({ path }) => variableOf(path)),
-    ...['MUSTER_CONFIG_FILE', ...KEY_VARIABLES.map(name => `${name}_FILE`), ...COMMAND_VARIABLES],
+    'MUSTER_CONFIG_FILE',
+    ...KEY_VARIABLES.map(name => `${name}_FILE`),
+    ...COMMAND_VARIABLES,
   ]
   const unknown = Object.keys(env).filter(
     name => name.startsWith('MUSTER_') && !variables.includes(name),

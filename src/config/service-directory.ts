@@ -2,7 +2,13 @@ import { SIGNALS } from '../supervisor/schema.ts'
 import type { FileStart, Folder } from './drivers/world.ts'
 
 const OWN_FILES: readonly string[] = [
-  ...['run', 'finish', 'down', 'down-signal', 'timeout-kill', 'timeout-finish', 'notification-fd'],
+  'run',
+  'finish',
+  'down',
+  'down-signal',
+  'timeout-kill',
+  'timeout-finish',
+  'notification-fd',
 ]
 /** The files of a service directory that Muster reads. `log` is a service directory, too. */
 export const FILES: readonly string[] = [...OWN_FILES, ...OWN_FILES.map(file => `log/${file}`)]
@@ -11,6 +17,8 @@ type Warn = (sentence: string) => void
 
 interface Settings {
   readonly command: readonly string[]
+  readonly cwd?: string
+  readonly env?: object
   readonly stop: object
 }
 
@@ -56,7 +64,10 @@ function settingsOf(name: string, path: string, files: Files, warn: Warn): Setti
   const signal = signalIn(files, warn)
   return {
     command: [...commandOf('./run', files['run']), name],
-    ...{ cwd: path, env: CONTENV, ...readyOf(files, warn), ...finishOf(files, warn) },
+    cwd: path,
+    env: CONTENV,
+    ...readyOf(files, warn),
+    ...finishOf(files, warn),
     // 0 means no limit in S6, and the default here.
     stop: { ...(timeout && { timeout: `${timeout}ms` }), ...(signal && { signal }) },
   }
@@ -132,8 +143,14 @@ function numberIn(files: Files, name: string, warn: Warn): number | undefined {
 
 /** Linux's numbers of the signals that `stop.signal` takes. */
 const SIGNAL_NUMBERS: Readonly<Record<string, string>> = {
-  ...{ 1: 'HUP', 2: 'INT', 3: 'QUIT', 9: 'KILL' },
-  ...{ 10: 'USR1', 12: 'USR2', 15: 'TERM', 28: 'WINCH' },
+  1: 'HUP',
+  2: 'INT',
+  3: 'QUIT',
+  9: 'KILL',
+  10: 'USR1',
+  12: 'USR2',
+  15: 'TERM',
+  28: 'WINCH',
 }
 
 /** Reads a name, such as TERM or SIGTERM, or a number. */

@@ -65,7 +65,9 @@ test('by default, a pool holds requests while it has no server, retries safe req
       unsafe: false,
     },
     check: { http: null, interval: 1000, timeout: 500, fall: 2, rise: 1 },
-    ...{ slow_start: 0, min_servers: 1, outliers: true },
+    slow_start: 0,
+    min_servers: 1,
+    outliers: true,
   })
   expect(load('{}')).toMatchObject({
     old_workers: { max: 8, max_age: 3_600_000 },

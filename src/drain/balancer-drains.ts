@@ -167,7 +167,7 @@ export class BalancerDrains {
   /** Explains the drain of a server, also if it is suspended. */
   reasonFor(server: NamedServer): Reason | undefined {
     const effectiveDrain = this.#effectiveDrainOf(server)
-    const record = effectiveDrain ?? this.#records.active().find(one => appliesTo(one, server))
+    const record = effectiveDrain ?? this.#records.active().find(drain => appliesTo(drain, server))
     if (record === undefined) return undefined
     const isSuspended = effectiveDrain === undefined
     return {
@@ -180,13 +180,16 @@ export class BalancerDrains {
   /** Returns the drain that takes this server out of traffic. Suspended drains do not count. */
   #effectiveDrainOf(server: NamedServer): DrainRecord | undefined {
     const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
-    return this.#records.active().find(one => appliesTo(one, server) && (one.forced || !isSuspended))
+    return this.#records
+      .active()
+      .find(drain => appliesTo(drain, server) && (drain.forced || !isSuspended))
   }
 
   /** @param toStore a record about `target` */
   async #answerOperator(target: DrainTarget, toStore?: DrainRecord): Promise<DrainAnswer> {
     const servers = this.#poolServers().filter(server => appliesTo(target, server))
-    const wouldBeDrained = (one: PoolServer) => this.#isAvailable(one) && appliesTo(target, one)
+    const wouldBeDrained = (server: PoolServer) =>
+      this.#isAvailable(server) && appliesTo(target, server)
     const poolBelowMinimum = this.#findPoolBelowMinimum(wouldBeDrained)
     if (toStore !== undefined) await this.#put(toStore, poolBelowMinimum !== undefined)
     const record = this.#records.find(target)
@@ -238,10 +241,10 @@ export class BalancerDrains {
       return isInUse && this.#balancer.isSticky(server.pool)
     }
     return {
-      sessions: usages.reduce((sum, one) => sum + one.sessions, 0),
+      sessions: usages.reduce((sum, usage) => sum + usage.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : ages.reduce((a, b) => Math.max(a, b)),
       getsNewClients:
-        usages.some(one => (allowsStickyClients ? one.isOpen : one.isReachable)) ||
+        usages.some(usage => (allowsStickyClients ? usage.isOpen : usage.isReachable)) ||
         servers.some(({ state }) => !allowedStates.includes(state)),
       hasStickyClients: allowsStickyClients && servers.some(servesStickyClients),
     }
@@ -263,7 +266,7 @@ export class BalancerDrains {
     for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
       const min = this.#balancer.minServers(pool)
       const drained = servers.filter(wouldBeDrained).length
-      const kept = servers.filter(one => this.#isAvailable(one) && !wouldBeDrained(one)).length
+      const kept = servers.filter(server => this.#isAvailable(server) && !wouldBeDrained(server)).length
       if (drained > 0 && kept < min) return { pool, has: kept + drained, drained, min }
     }
     return undefined
@@ -330,8 +333,10 @@ export class BalancerDrains {
   }
 
   #shouldSuspendDrains(pool: string, servers: readonly PoolServer[]): boolean {
-    const drains = this.#records.active().filter(one => servers.some(server => appliesTo(one, server)))
-    const isDrained = (server: PoolServer) => drains.some(one => appliesTo(one, server))
+    const drains = this.#records
+      .active()
+      .filter(drain => servers.some(server => appliesTo(drain, server)))
+    const isDrained = (server: PoolServer) => drains.some(drain => appliesTo(drain, server))
     const hasUndrainedServer = servers.some(server => server.state === 'ready' && !isDrained(server))
     const isForced = drains.some(({ forced }) => forced)
     const needsServer = this.#balancer.minServers(pool) > 0

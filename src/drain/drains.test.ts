@@ -43,7 +43,10 @@ class FakeCluster {
 
   #engine(self: string): Engine {
     const member = (name: string, role: string) => ({
-      ...{ name, ip: `10.0.0.${name.slice(-1)}`, port: 7946, status: 'alive' },
+      name,
+      ip: `10.0.0.${name.slice(-1)}`,
+      port: 7946,
+      status: 'alive',
       tags: role === '' ? { 'pool.web': '3000' } : { role },
     })
     const members = () => [
@@ -90,8 +93,12 @@ class FakeCluster {
 }
 
 const QUIET: RemainingRequests = {
-  ...{ sessions: 0, agesMs: [], quietMs: undefined },
-  ...{ isOpen: false, isReachable: true, servers: new Map() },
+  sessions: 0,
+  agesMs: [],
+  quietMs: undefined,
+  isOpen: false,
+  isReachable: true,
+  servers: new Map(),
 }
 
 class FakeBalancer implements BalancerForDrains {
@@ -109,7 +116,7 @@ class FakeBalancer implements BalancerForDrains {
     return { pools: [{ name: 'web', servers }] } as unknown as BalancerStatus
   }
   countRequests = async (endpoints: readonly string[]) =>
-    new Map(endpoints.map(one => [one, this.left]))
+    new Map(endpoints.map(endpoint => [endpoint, this.left]))
   serverStatistics = async () => []
   countFailed = async () => 0
   minServers = () => this.min
@@ -121,7 +128,12 @@ class FakeBalancer implements BalancerForDrains {
 
 const where = (name: string) => ({ ip: `10.0.0.${name.slice(-1)}`, port: 3000 })
 const servers: WantedServer[] = ['web-1', 'web-2'].map(name => ({
-  ...{ pool: 'web', name, host: name, weight: 1, state: 'ready' as const, liveness: 'alive' as const },
+  pool: 'web',
+  name,
+  host: name,
+  weight: 1,
+  state: 'ready' as const,
+  liveness: 'alive' as const,
   ...where(name),
 }))
 
@@ -137,7 +149,7 @@ async function hold(
   const stop = held.start()
   const drained = () => {
     const applied = held.markDrained(servers).filter(server => server.state === 'draining')
-    for (const { name: one } of applied) balancer.states.set(one, 'drain')
+    for (const { name: drained } of applied) balancer.states.set(drained, 'drain')
     return applied.map(server => server.name)
   }
   return { held, balancer, drained, stop, [Symbol.dispose]: stop }
@@ -163,7 +175,10 @@ test('a drain is in force on every balancer, survives their restarts, and is can
   expect(await drains.drain(ORDER)).toMatchObject({ by: 'root@lb-1', takenBack: false, silent: [] })
   expect([first.drained(), second.drained()]).toEqual([['web-2'], ['web-2']])
   expect(first.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
-    ...{ code: 'drained', by: 'root@lb-1', note: 'new disk', undo: 'web-2' },
+    code: 'drained',
+    by: 'root@lb-1',
+    note: 'new disk',
+    undo: 'web-2',
   })
   expect(first.held.markDrained(servers)[1]).toMatchObject({
     drain: { by: 'root@lb-1', note: 'new disk' },
@@ -216,7 +231,7 @@ test('a silent balancer is listed, and drains the server when somebody asks for 
 test('a balancer that missed a drain or its end learns about it from the others within 30 s', async () => {
   const cluster = new FakeCluster(['lb-1', 'lb-2'])
   const clock = new VirtualClock()
-  using one = await hold(cluster, 'lb-1')
+  using first = await hold(cluster, 'lb-1')
   using late = await hold(cluster, 'lb-2', new FakeBalancer(), clock)
   const drains = operator(cluster, 'lb-1', clock)
   for (const drained of [['web-2'], []]) {
@@ -226,7 +241,7 @@ test('a balancer that missed a drain or its end learns about it from the others 
     expect(late.drained()).not.toEqual(drained)
     clock.advance(30_000)
     await vi.waitFor(() => expect(late.drained()).toEqual(drained), 60_000)
-    expect(one.drained()).toEqual(drained)
+    expect(first.drained()).toEqual(drained)
   }
 })
 
@@ -241,14 +256,14 @@ test('a new balancer learns the drains from the others', async () => {
 
 test('a drain is refused if too few servers would be left, even if the balancer was not asked before', async () => {
   const cluster = new FakeCluster(['lb-1', 'lb-2'])
-  using one = await hold(cluster, 'lb-1')
+  using first = await hold(cluster, 'lb-1')
   using two = await hold(cluster, 'lb-2')
   two.balancer.min = 2
   const drains = operator(cluster)
   const words =
     'web-2 is not drained: pool web has 2 servers in traffic on lb-2 and must keep 2; 1 would remain'
   await expect(drains.drain(ORDER)).rejects.toThrow(words)
-  expect([one.drained(), two.drained()]).toEqual([[], []])
+  expect([first.drained(), two.drained()]).toEqual([[], []])
   await forgeDrain(cluster, 'web-2')
   expect(two.drained()).toEqual([])
   expect((await drains.drain({ ...ORDER, force: true })).forced).toBe(true)
@@ -257,7 +272,7 @@ test('a drain is refused if too few servers would be left, even if the balancer 
 
 test('when both servers of a pool are drained at once, one drain is refused, although HAProxy still has both in traffic', async () => {
   const cluster = new FakeCluster(['lb-1', 'lb-2'])
-  using one = await hold(cluster, 'lb-1')
+  using first = await hold(cluster, 'lb-1')
   using two = await hold(cluster, 'lb-2')
   const drains = operator(cluster)
   const elsewhere = operator(cluster, 'lb-2')
@@ -266,8 +281,8 @@ test('when both servers of a pool are drained at once, one drain is refused, alt
     elsewhere.drain({ ...ORDER, server: 'web-2' }),
   ])
   expect(both.map(({ status }) => status)).toContain('rejected')
-  await vi.waitFor(() => expect(one.drained()).toEqual(two.drained()), 60_000)
-  expect(one.drained().length).toBeLessThan(2)
+  await vi.waitFor(() => expect(first.drained()).toEqual(two.drained()), 60_000)
+  expect(first.drained().length).toBeLessThan(2)
 })
 
 test('a balancer may leave unless it is the only one and its pools have servers', async () => {
@@ -283,8 +298,8 @@ test('a balancer may leave unless it is the only one and its pools have servers'
 
 test('a server that its pool needs may not leave, even if the first answer of the balancer is lost', async () => {
   const cluster = new FakeCluster(['lb-1'])
-  using one = await hold(cluster, 'lb-1')
-  one.balancer.min = 2
+  using first = await hold(cluster, 'lb-1')
+  first.balancer.min = 2
   cluster.lostQueries = cluster.queries + 1
   await expect(operator(cluster, 'web-2').assertMayLeave([])).rejects.toThrow('web-2 does not leave')
 })
@@ -304,7 +319,7 @@ test('a list of more than 64 drains says that it is incomplete, and each drain c
 
 test('a drain from a node whose clock is ahead can be cancelled', async () => {
   const cluster = new FakeCluster(['lb-1'])
-  using one = await hold(cluster, 'lb-1')
+  using first = await hold(cluster, 'lb-1')
   const ahead = operator(cluster, 'web-1', {
     ...systemClock,
     wallMs: () => systemClock.wallMs() + 3_600_000,
@@ -312,18 +327,18 @@ test('a drain from a node whose clock is ahead can be cancelled', async () => {
   const drains = operator(cluster)
   await ahead.drain(ORDER)
   await drains.undo({ server: 'web-2' })
-  expect(one.drained()).toEqual([])
+  expect(first.drained()).toEqual([])
 })
 
 test('a server can be drained by its name, by pool and name, and by its address', async () => {
   const cluster = new FakeCluster(['lb-1'])
-  using one = await hold(cluster, 'lb-1')
+  using first = await hold(cluster, 'lb-1')
   const drains = operator(cluster)
   for (const server of ['web-2:3000', 'web/web-2', '10.0.0.2']) {
     expect(await drains.drain({ ...ORDER, server })).toMatchObject({ server: 'web-2' })
-    expect(one.drained()).toEqual(['web-2'])
+    expect(first.drained()).toEqual(['web-2'])
     await drains.undo({ server })
-    expect(one.drained()).toEqual([])
+    expect(first.drained()).toEqual([])
   }
 })
 
@@ -351,38 +366,38 @@ test('a drain of an unknown server or pool fails and says what is missing', asyn
 
 test('a server of a sticky pool counts as drained only 5 s after its last request', async () => {
   const cluster = new FakeCluster(['lb-1'])
-  using one = await hold(cluster, 'lb-1')
-  one.balancer.isStickyPool = true
-  one.balancer.left = { ...QUIET, quietMs: 3_000 }
+  using first = await hold(cluster, 'lb-1')
+  first.balancer.isStickyPool = true
+  first.balancer.left = { ...QUIET, quietMs: 3_000 }
   const drains = operator(cluster)
   expect(await drains.drain(ORDER)).toMatchObject({ done: false, balancers: [{ bound: true }] })
-  one.drained()
-  one.balancer.left = { ...QUIET, quietMs: 6_000 }
+  first.drained()
+  first.balancer.left = { ...QUIET, quietMs: 6_000 }
   expect((await drains.list()).drains).toMatchObject([{ done: true, balancers: [{ bound: false }] }])
 })
 
 test('drained servers take traffic again while all other servers are down, unless a drain was forced', async () => {
   const cluster = new FakeCluster(['lb-1'])
   const clock = new VirtualClock()
-  using one = await hold(cluster, 'lb-1', new FakeBalancer(), clock)
+  using first = await hold(cluster, 'lb-1', new FakeBalancer(), clock)
   const drains = new OperatorDrains(cluster.node('lb-1', clock))
   await drains.drain(ORDER)
-  expect(one.drained()).toEqual(['web-2'])
-  one.balancer.states.set('web-1', 'down')
+  expect(first.drained()).toEqual(['web-2'])
+  first.balancer.states.set('web-1', 'down')
   clock.advance(1_000)
-  expect(one.drained()).toEqual(['web-2']) // checks may just have begun
+  expect(first.drained()).toEqual(['web-2']) // checks may just have begun
   clock.advance(6_000)
-  expect(one.drained()).toEqual([])
-  expect(one.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
+  expect(first.drained()).toEqual([])
+  expect(first.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
     heldBack: 'web',
   })
-  one.balancer.states.set('web-1', 'ready')
+  first.balancer.states.set('web-1', 'ready')
   clock.advance(1_000)
-  expect(one.drained()).toEqual(['web-2'])
+  expect(first.drained()).toEqual(['web-2'])
   await drains.drain({ ...ORDER, force: true })
-  one.balancer.states.set('web-1', 'down')
+  first.balancer.states.set('web-1', 'down')
   clock.advance(60_000)
-  expect(one.drained()).toEqual(['web-2'])
+  expect(first.drained()).toEqual(['web-2'])
 })
 
 test('a service that can still get new clients hears of one open request, so that it does not stop', async () => {

@@ -5,7 +5,9 @@ import type { ServiceStatus } from '../supervisor/index.ts'
 import { LeavingServices } from './leaving-services.ts'
 
 const SERVICE = {
-  ...{ name: 'web', instance: { id: '1' }, endpoint: { pool: 'web', port: 3000 } },
+  name: 'web',
+  instance: { id: '1' },
+  endpoint: { pool: 'web', port: 3000 },
 } as unknown as ServiceStatus
 
 /** Asks for a turn. @param answers the balancers that answer, and the member for which each waits */

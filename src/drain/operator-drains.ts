@@ -185,7 +185,7 @@ export class OperatorDrains {
       pool,
       node: serf.local().name,
       user: user?.replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX) || undefined,
-      atMs: Math.max(nowMs, ...earlier.map(one => one.atMs + 1)), // clocks of other nodes may be ahead
+      atMs: Math.max(nowMs, ...earlier.map(known => known.atMs + 1)), // clocks of other nodes may be ahead
       deadlineMs: waitMs === undefined ? undefined : nowMs + waitMs,
       reason,
       forced: force,
@@ -211,7 +211,10 @@ export class OperatorDrains {
     const isInPool = ({ tags }: SerfMember) =>
       poolsIn(tags).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
-    if (members.some(one => one.name === server && one.status === 'failed' && isInPool(one))) return
+    if (
+      members.some(member => member.name === server && member.status === 'failed' && isInPool(member))
+    )
+      return
     const place = pool === undefined ? 'any pool' : `pool ${pool}`
     throw new NotFoundError(
       `no server of ${place} is called ${server}; nothing is drained; use a name or an address from muster status`,
@@ -242,7 +245,7 @@ export class OperatorDrains {
     }))
     const ages = balancers.flatMap(({ oldestMs }) => oldestMs ?? [])
     const isDone = balancers.every(
-      one => one.sessions === 0 && !one.bound && !one.open && one.confirmed,
+      balancer => balancer.sessions === 0 && !balancer.bound && !balancer.open && balancer.confirmed,
     )
     return {
       server: record.server,
@@ -253,7 +256,7 @@ export class OperatorDrains {
       until: record.deadlineMs === undefined ? undefined : new Date(record.deadlineMs).toISOString(),
       forced: record.forced,
       takenBack: record.undone,
-      sessions: balancers.reduce((sum, one) => sum + one.sessions, 0),
+      sessions: balancers.reduce((sum, balancer) => sum + balancer.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : Math.max(...ages),
       done: isDone && silent.length === 0,
       heldBack: [...answers.values()].find(answer => answer.suspendedIn !== undefined)?.suspendedIn,

@@ -39,8 +39,8 @@ export class PoolAnswers {
   async answer({ phase, pool, ip, port }: PoolRequest): Promise<PoolAnswer> {
     const found = this.#balancer.status().pools.find(({ name }) => name === pool)
     const servers = (found?.servers ?? []).map(server => ({ ...server, pool }))
-    const server = servers.find(one => one.ip === ip && one.port === port)
-    const others = servers.filter(one => one !== server)
+    const server = servers.find(server => server.ip === ip && server.port === port)
+    const others = servers.filter(other => other !== server)
     // Only somebody who has just replaced the service asks this. The failures were those of the old one.
     if (phase === 'in' && server !== undefined) this.#balancer.endPause(pool, formatAddress(server))
     if (phase === 'close') await this.#balancer.countRequests([formatAddress({ ip, port })], 'close')
@@ -67,13 +67,13 @@ export class PoolAnswers {
 
   #askForTurn(server: PoolServer, others: readonly PoolServer[]): string | undefined {
     const { pool } = server
-    const present = others.filter(one => one.liveness === 'alive' || this.#isAvailable(one))
+    const present = others.filter(other => other.liveness === 'alive' || this.#isAvailable(other))
     // These members run a service of the pool that is not ready.
     const unready = this.#deps.serf
       .members()
       .filter(({ status, tags }) => status === 'alive' && unreadyPoolsIn(tags).includes(pool))
     const neighbours: PoolNeighbour[] = [
-      ...present.map(one => ({ member: memberOf(one), isInTraffic: this.#isAvailable(one) })),
+      ...present.map(other => ({ member: memberOf(other), isInTraffic: this.#isAvailable(other) })),
       ...unready.map(({ name }) => ({ member: name, isInTraffic: false })),
     ]
     const min = this.#balancer.minServers(pool)
@@ -83,10 +83,10 @@ export class PoolAnswers {
   async #countTraffic(pool: string, address: Address): Promise<TrafficReport> {
     const all = await this.#balancer.serverStatistics()
     const inPool = all.filter(({ backend }) => poolOf(backend) === pool)
-    const isOwn = (one: ServerStatistics) => one.address === formatAddress(address)
+    const isOwn = (statistics: ServerStatistics) => statistics.address === formatAddress(address)
     const sum = (servers: readonly ServerStatistics[], count: 'requests' | 'errors5xx') =>
       servers.reduce((total, { traffic }) => total + traffic[count], 0)
-    const [own, others] = [inPool.filter(isOwn), inPool.filter(one => !isOwn(one))]
+    const [own, others] = [inPool.filter(isOwn), inPool.filter(pool => !isOwn(pool))]
     return {
       requests: sum(own, 'requests'),
       errors5xx: sum(own, 'errors5xx'),

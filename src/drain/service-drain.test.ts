@@ -51,7 +51,7 @@ function cluster(answers: Record<string, readonly (string | undefined)[]>): Fake
       const round = made.rounds++
       return {
         balancers: made.alive,
-        answers: new Map(Object.entries(answers).flatMap(one => answerOf(one, round))),
+        answers: new Map(Object.entries(answers).flatMap(entry => answerOf(entry, round))),
       }
     },
   }
@@ -128,7 +128,8 @@ test('with `silent: wait` a service waits until silent balancers answer or have 
   const failing = cluster({ a: ['0'], b: [undefined] })
   const { named, afterQuery } = silences()
   const outcome = await drain(failing, {
-    ...{ untilMs: 1_000, ifSilent: 'wait' },
+    untilMs: 1_000,
+    ifSilent: 'wait',
     afterQuery: now => {
       afterQuery(now)
       if (now.silent.length > 0) failing.alive = ['a'] // its failure is found

@@ -29,7 +29,7 @@ test('servers of a large pool may stop together as long as the minimum remains',
   const turns = new Turns()
   const members = ['web-1', 'web-2', 'web-3', 'web-4']
   const ask = (member: string) => {
-    const others = members.filter(one => one !== member)
+    const others = members.filter(other => other !== member)
     return turns.ask('web', member, others.map(serving), 2, 0)
   }
   expect(members.map(ask)).toEqual([undefined, undefined, 'web-1', 'web-1'])

@@ -34,10 +34,14 @@ export class Turns {
     )
     const isStopping = (other: string) =>
       other !== member && nowMs - (granted.get(other) ?? Number.NEGATIVE_INFINITY) < GRANT_MS
-    const remaining = neighbours.filter(one => one.isInTraffic && !isStopping(one.member))
+    const remaining = neighbours.filter(
+      neighbour => neighbour.isInTraffic && !isStopping(neighbour.member),
+    )
     if (remaining.length < min) {
-      const absent = neighbours.find(one => !one.isInTraffic || isStopping(one.member))?.member
-      const isBack = (name: string) => remaining.some(one => one.member === name)
+      const absent = neighbours.find(
+        neighbour => !neighbour.isInTraffic || isStopping(neighbour.member),
+      )?.member
+      const isBack = (name: string) => remaining.some(neighbour => neighbour.member === name)
       const awaited = absent ?? [...granted.keys()].find(name => name !== member && !isBack(name))
       if (awaited !== undefined) return awaited
     }

@@ -233,7 +233,10 @@ test('stop ends a running script with all its processes, and later events are ig
   const started = words.slice(1).map(pid => identify(Number(pid)))
   expect(started).toMatchObject(words.slice(1).map(pid => ({ pid: Number(pid) }))) // both ran
   await handlers.stop()
-  await vi.waitUntil(() => started.every(one => one === undefined || !isAlive(one)), 60_000)
+  await vi.waitUntil(
+    () => started.every(identity => identity === undefined || !isAlive(identity)),
+    60_000,
+  )
   handlers.handle(user('c'))
   await handlers.idle()
   expect(linesOf(out)).toEqual([words.join(' ')])

@@ -66,7 +66,12 @@ test('no request can fake a line or a field of the access log, or write its quer
   expect(found.join('')).not.toMatch(/[^ -~]|secret|\?/)
   expect(found.map(line => balancer.readAccessLine(line)?.path)).toEqual([
     '/a',
-    ...['<BADREQ>', '<BADREQ>', '/d%0a%22', '/e', '', '<BADREQ>'],
+    '<BADREQ>',
+    '<BADREQ>',
+    '/d%0a%22',
+    '/e',
+    '',
+    '<BADREQ>',
   ])
 })
 

@@ -23,7 +23,9 @@ test('maxconn leaves a descriptor for each checked server and is 10,000 at most'
 test('HAProxy has enough time to stop for the answer of the slowest server', () => {
   const config = {
     ...settingsOf({ pools: { web: {}, slow: { timeouts: { server: '2m' } } } }),
-    ...{ configPath: '/c', runDir: '/r', node: { name: 'lb', ip: '10.0.0.1' } },
+    configPath: '/c',
+    runDir: '/r',
+    node: { name: 'lb', ip: '10.0.0.1' },
   }
   expect(haproxySpec(config, 'haproxy').stopTimeoutMs).toBeGreaterThanOrEqual(125_000)
   expect(

@@ -8,16 +8,16 @@ import type { AnyRecord, JournalEntry, JournalRecord, ReceiptChange } from './re
 
 const record = (body: object): AnyRecord =>
   ({ index: 7, at: 1_763_726_587_000, kind: 'guard', ...body }) as AnyRecord
-const lineOf = (one: AnyRecord) => encodeLine(one).subarray(0, -1)
+const lineOf = (record: AnyRecord) => encodeLine(record).subarray(0, -1)
 
 test('every record is encoded as one line, and is the same after decoding', () => {
   fc.assert(
     fc.property(fc.string({ unit: 'grapheme' }), fc.jsonValue({ maxDepth: 3 }), (what, more) => {
-      const one = JSON.parse(JSON.stringify(record({ guard: 'g', what, more }))) as AnyRecord
-      const line = encodeLine(one)
+      const parsed = JSON.parse(JSON.stringify(record({ guard: 'g', what, more }))) as AnyRecord
+      const line = encodeLine(parsed)
       expect(line.indexOf(10)).toBe(line.length - 1)
-      expect(readHead(line.subarray(0, -1))).toEqual({ index: 7, at: one.at, kind: 'guard' })
-      expect(decodeLine(line.subarray(0, -1))).toEqual(one)
+      expect(readHead(line.subarray(0, -1))).toEqual({ index: 7, at: parsed.at, kind: 'guard' })
+      expect(decodeLine(line.subarray(0, -1))).toEqual(parsed)
     }),
   )
 })
@@ -65,11 +65,9 @@ test('a record that is too long is shortened, and has the full lengths of the fi
 
 test('a receipt that is split over several records gives the same pools as its changes one by one', () => {
   const change = fc.record({
-    ...{
-      pool: fc.constantFrom('web', 'api'),
-      server: fc.constantFrom('a', 'b'),
-      reason: fc.string({ maxLength: 400 }),
-    },
+    pool: fc.constantFrom('web', 'api'),
+    server: fc.constantFrom('a', 'b'),
+    reason: fc.string({ maxLength: 400 }),
     address: fc.integer({ min: 1, max: 250 }).map(n => `10.0.0.${n}:80`),
     before: fc.constant(null),
     after: fc.option(
@@ -95,8 +93,8 @@ test('a receipt that is split over several records gives the same pools as its c
         expect(Buffer.byteLength(json)).toBeLessThanOrEqual(RECORD_BYTES_MAX)
         folded.apply(JSON.parse(json) as AnyRecord)
       }
-      for (const one of changes)
-        oneByOne.apply({ index: 1, at: 1, ...receipt, changes: [one] } as AnyRecord)
+      for (const change of changes)
+        oneByOne.apply({ index: 1, at: 1, ...receipt, changes: [change] } as AnyRecord)
       expect(folded.list()).toEqual(oneByOne.list())
       const read = new Pools()
       for (const part of folded.snapshot()) read.apply({ ...part, index: 1, at: 1, kind: 'snapshot' })
@@ -109,7 +107,11 @@ test('a receipt that is split over several records gives the same pools as its c
 test('an incomplete snapshot changes nothing', () => {
   const pools = new Pools({ isComplete: true })
   const change: ReceiptChange = {
-    ...{ pool: 'web', server: 'a', address: '10.0.0.1:80', before: null, reason: '' },
+    pool: 'web',
+    server: 'a',
+    address: '10.0.0.1:80',
+    before: null,
+    reason: '',
     after: { state: 'ready', weight: 1 },
   }
   pools.apply({ ...record({}), kind: 'receipt', changes: [change] } as AnyRecord)
@@ -121,7 +123,7 @@ test('an incomplete snapshot changes nothing', () => {
 test('records with any structure can be searched and applied without an error', () => {
   fc.assert(
     fc.property(fc.jsonValue({ maxDepth: 6 }), fc.string(), (value, what) => {
-      const one = {
+      const written = {
         ...record({}),
         changes: value,
         causes: value,
@@ -129,10 +131,10 @@ test('records with any structure can be searched and applied without an error', 
         part: 1,
         parts: 1,
       } as unknown as JournalRecord
-      mentions(one, what)
+      mentions(written, what)
       const pools = new Pools()
       for (const kind of ['receipt', 'snapshot', 'agent'] as const)
-        pools.apply({ ...one, kind } as AnyRecord)
+        pools.apply({ ...written, kind } as AnyRecord)
     }),
   )
 })

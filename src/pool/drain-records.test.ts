@@ -13,7 +13,11 @@ import {
 const NOW = 1_795_000_000_000
 const HOUR = 3_600_000
 const record = (more: Partial<DrainRecord> = {}): DrainRecord => ({
-  ...{ server: 'web-2', node: 'lb-1', atMs: NOW, forced: false, undone: false },
+  server: 'web-2',
+  node: 'lb-1',
+  atMs: NOW,
+  forced: false,
+  undone: false,
   ...more,
 })
 const names = fc.stringMatching(/^[a-z0-9.:-]{1,12}$/)
@@ -34,8 +38,8 @@ test('a record is read as it was written', () => {
     forced: true,
     undone: true,
   })
-  for (const one of [record(), whole])
-    expect(DRAIN_RECORD.read(JSON.parse(JSON.stringify(DRAIN_RECORD.write(one))))).toEqual(one)
+  for (const value of [record(), whole])
+    expect(DRAIN_RECORD.read(JSON.parse(JSON.stringify(DRAIN_RECORD.write(value))))).toEqual(value)
 })
 
 test('an invalid record is refused without an exception', () => {
@@ -76,12 +80,12 @@ test('balancers agree on the drains, whatever the order and number of the record
   fc.assert(
     fc.property(fc.array(anyRecord, { maxLength: 12 }), fc.integer(), (given, seed) => {
       const balancers = [new DrainRecords(), new DrainRecords()]
-      for (const one of given) balancers[0]?.put(one, NOW)
-      const shuffled = [...given, ...given].map((one, at) => ({
-        one,
+      for (const item of given) balancers[0]?.put(item, NOW)
+      const shuffled = [...given, ...given].map((item, at) => ({
+        item,
         at: (at * 7919 + seed) % 104_729,
       }))
-      for (const { one } of shuffled.sort((a, b) => a.at - b.at)) balancers[1]?.put(one, NOW)
+      for (const { item } of shuffled.sort((a, b) => a.at - b.at)) balancers[1]?.put(item, NOW)
       expect(balancers[1]?.all()).toEqual(balancers[0]?.all())
     }),
   )
@@ -118,7 +122,7 @@ test('a drain ends an hour after its member is gone, and a tombstone is kept for
   records.put(record(), NOW)
   records.put(record({ server: 'web-3', undone: true }), NOW)
   records.tidy(() => true, NOW + 30 * HOUR)
-  expect(records.all().map(one => one.server)).toEqual(['web-2'])
+  expect(records.all().map(kept => kept.server)).toEqual(['web-2'])
   records.tidy(() => false, NOW + 30.9 * HOUR)
   expect(records.active()).toHaveLength(1)
   records.tidy(() => false, NOW + 31.1 * HOUR)
@@ -126,17 +130,15 @@ test('a drain ends an hour after its member is gone, and a tombstone is kept for
 })
 
 test('a drain applies to all servers of a member, to one server, or to an address', () => {
-  const one = { pool: 'web', name: 'web-2:3001', ip: '10.0.0.7', port: 3001 }
-  expect(['web-2', 'web-2:3001', '10.0.0.7:3001'].map(server => appliesTo({ server }, one))).toEqual([
-    true,
-    true,
-    true,
-  ])
-  expect(['web', 'web-2:3000', '10.0.0.7'].map(server => appliesTo({ server }, one))).toEqual([
+  const replica = { pool: 'web', name: 'web-2:3001', ip: '10.0.0.7', port: 3001 }
+  expect(
+    ['web-2', 'web-2:3001', '10.0.0.7:3001'].map(server => appliesTo({ server }, replica)),
+  ).toEqual([true, true, true])
+  expect(['web', 'web-2:3000', '10.0.0.7'].map(server => appliesTo({ server }, replica))).toEqual([
     false,
     false,
     false,
   ])
-  expect(appliesTo({ server: 'web-2', pool: 'api' }, one)).toBe(false)
-  expect(appliesTo({ server: '[fd00::7]:80' }, { ...one, ip: 'fd00::7', port: 80 })).toBe(true)
+  expect(appliesTo({ server: 'web-2', pool: 'api' }, replica)).toBe(false)
+  expect(appliesTo({ server: '[fd00::7]:80' }, { ...replica, ip: 'fd00::7', port: 80 })).toBe(true)
 })

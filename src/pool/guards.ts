@@ -129,7 +129,8 @@ export class Guards {
  */
 function massDisappearances(servers: readonly Readonly<Server>[]): GuardReport[] {
   return [...groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {
-    const hasFailed = (one: Server) => one.liveness === 'failed' && one.decision.targetState === 'ready'
+    const hasFailed = (server: Server) =>
+      server.liveness === 'failed' && server.decision.targetState === 'ready'
     const failed = all.filter(hasFailed).length
     if (failed < 2 || failed * 2 < all.length) return []
     return [{ guard: 'mass disappearance', pool, failed, of: all.length }]

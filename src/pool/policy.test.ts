@@ -3,8 +3,14 @@ import { decide, type Decision, type DecisionContext } from './policy.ts'
 import { newServer, type Server, type WantedServer } from './server.ts'
 
 const wanted: WantedServer = {
-  ...{ pool: 'web', name: 'web-1', host: 'web-1', ip: '10.0.0.1', port: 3000, weight: 1 },
-  ...{ state: 'ready', liveness: 'alive' },
+  pool: 'web',
+  name: 'web-1',
+  host: 'web-1',
+  ip: '10.0.0.1',
+  port: 3000,
+  weight: 1,
+  state: 'ready',
+  liveness: 'alive',
 }
 const at: DecisionContext = {
   nowMs: 100_000,

@@ -49,8 +49,8 @@ test('member events are delivered after 3 s even if new events keep arriving (Se
 
 test('with keepsAll, handlers hear that a member left and came back within a second, in that order (serf#393)', () => {
   const { clock, delivered, listener } = coalescer({ keepsAll: true })
-  for (const one of [a, b]) listener({ kind: 'member-leave', members: [one] })
-  for (const one of [a, b]) listener({ kind: 'member-join', members: [one] })
+  for (const leaver of [a, b]) listener({ kind: 'member-leave', members: [leaver] })
+  for (const joiner of [a, b]) listener({ kind: 'member-join', members: [joiner] })
   listener({ kind: 'member-leave', members: [a] })
   clock.advance(1000)
   expect(delivered).toEqual([

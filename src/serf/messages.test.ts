@@ -52,23 +52,22 @@ function written(message: SerfMessage): unknown {
       return { ...ofKind(message), CC: message.coalesce }
     case 'query':
       return {
-        ...{
-          ...ofKind(message),
-          Addr: shown(message.addr),
-          Port: message.port,
-          SourceNode: message.sourceNode,
-        },
-        ...{
-          ID: message.id,
-          Flags: message.flags,
-          RelayFactor: message.relayFactor,
-          Timeout: message.timeoutNs,
-        },
+        ...ofKind(message),
+        Addr: shown(message.addr),
+        Port: message.port,
+        SourceNode: message.sourceNode,
+        ID: message.id,
+        Flags: message.flags,
+        RelayFactor: message.relayFactor,
+        Timeout: message.timeoutNs,
         Filters: message.filters.length === 0 ? null : message.filters.map(shown),
       }
     case 'queryResponse':
       return {
-        ...{ LTime: message.ltime, ID: message.id, From: message.from, Flags: message.flags },
+        LTime: message.ltime,
+        ID: message.id,
+        From: message.from,
+        Flags: message.flags,
         Payload: orNil(message.payload),
       }
     case 'conflictResponse':
@@ -77,7 +76,9 @@ function written(message: SerfMessage): unknown {
       return { Key: shown(message.key) }
     case 'keyResponse':
       return {
-        ...{ Keys: message.keys ?? null, Message: message.message, PrimaryKey: message.primaryKey },
+        Keys: message.keys ?? null,
+        Message: message.message,
+        PrimaryKey: message.primaryKey,
         Result: message.result,
       }
     case 'relay':
@@ -91,8 +92,11 @@ function written(message: SerfMessage): unknown {
       }
     case 'pushPull':
       return {
-        ...{ LTime: message.ltime, EventLTime: message.eventLTime, QueryLTime: message.queryLTime },
-        ...{ LeftMembers: message.leftMembers, StatusLTimes: Object.fromEntries(message.statusLTimes) },
+        LTime: message.ltime,
+        EventLTime: message.eventLTime,
+        QueryLTime: message.queryLTime,
+        LeftMembers: message.leftMembers,
+        StatusLTimes: Object.fromEntries(message.statusLTimes),
         Events: {
           $array_length: message.events.length,
           $non_nil: Object.fromEntries(slotsOf(message.events)),
@@ -104,7 +108,9 @@ function written(message: SerfMessage): unknown {
 const shown = (bytes: Uint8Array) => ({ $bytes: hexOf(bytes) })
 const orNil = (bytes: Uint8Array) => (bytes.length === 0 ? null : shown(bytes))
 const ofKind = (m: { ltime: number; name: string; payload: Uint8Array }) => ({
-  ...{ LTime: m.ltime, Name: m.name, Payload: orNil(m.payload) },
+  LTime: m.ltime,
+  Name: m.name,
+  Payload: orNil(m.payload),
 })
 
 function slotsOf(events: RecentEvents) {
@@ -117,9 +123,17 @@ function slotsOf(events: RecentEvents) {
 
 function claimOf(m: ConflictMember) {
   return {
-    ...{ Name: m.name, Addr: shown(m.addr), Port: m.port, Tags: m.tags, Status: m.status },
-    ...{ ProtocolMin: m.protocolMin, ProtocolMax: m.protocolMax, ProtocolCur: m.protocolCur },
-    ...{ DelegateMin: m.delegateMin, DelegateMax: m.delegateMax, DelegateCur: m.delegateCur },
+    Name: m.name,
+    Addr: shown(m.addr),
+    Port: m.port,
+    Tags: m.tags,
+    Status: m.status,
+    ProtocolMin: m.protocolMin,
+    ProtocolMax: m.protocolMax,
+    ProtocolCur: m.protocolCur,
+    DelegateMin: m.delegateMin,
+    DelegateMax: m.delegateMax,
+    DelegateCur: m.delegateCur,
   }
 }
 

@@ -25,7 +25,7 @@ export interface PortMapping {
 function isPortMapping(written: string): boolean {
   const [, ip, outside = '1', inside] = PORT.exec(written) ?? []
   const isAddress = ip === undefined || isIPv4(ip) || isIPv6(ip.slice(1, -1))
-  return isAddress && [outside, inside].every(one => Number(one) >= 1 && Number(one) <= 65_535)
+  return isAddress && [outside, inside].every(port => Number(port) >= 1 && Number(port) <= 65_535)
 }
 
 const portMapping = z
@@ -64,7 +64,7 @@ export const pairs = z
       z.record(text, z.union([text, z.number(), z.boolean()]).transform(String)),
       z.array(text.regex(/^[^=]+=/, 'takes NAME=VALUE')).transform(all => {
         return Object.fromEntries(
-          all.map(one => [one.replace(/=[^]*/, ''), one.replace(/^[^=]+=/, '')]),
+          all.map(pair => [pair.replace(/=[^]*/, ''), pair.replace(/^[^=]+=/, '')]),
         )
       }),
     ],

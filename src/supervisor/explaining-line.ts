@@ -19,7 +19,7 @@ const FAULT_SIGNAL = /^SIG(?:ABRT|BUS|FPE|ILL|SEGV|SYS|TRAP)$/
 export function explainingLine(lines: readonly string[], reason: ServiceReason): number | undefined {
   if (reason.code === 'killed' && !FAULT_SIGNAL.test(reason.signal)) return undefined
   const errors = lastErrors(lines)
-  const index = errors.find(one => ADDRESS.test(lines[one] ?? '')) ?? errors[0]
+  const index = errors.find(errorIndex => ADDRESS.test(lines[errorIndex] ?? '')) ?? errors[0]
   if (index !== undefined) {
     // In Rust, the message follows `thread 'main' panicked at src/main.rs:6:61:`.
     const isHeading = lines[index]?.endsWith(':') === true && index + 1 < lines.length

@@ -225,7 +225,7 @@ export const service = settings({
       report([], '"finish" and "ready.fd" need a "command" of this host')
   }
   const hasFixedPort =
-    image === undefined ? port !== 'auto' : ports.some(one => one.outside !== undefined)
+    image === undefined ? port !== 'auto' : ports.some(mapping => mapping.outside !== undefined)
   if (given.replicas > 1 && hasFixedPort)
     report(
       ['replicas'],

@@ -58,8 +58,12 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
   const ownsData = replicas === 1 && settings.volumes?.some(volume => !volume.endsWith(':ro')) === true
   return {
     ...others,
-    ...{ name, ip: settings.ip ?? ip, port: hasAutoPort ? undefined : hostPort, hasAutoPort },
-    ...{ containerPort, ownsData },
+    name,
+    ip: settings.ip ?? ip,
+    port: hasAutoPort ? undefined : hostPort,
+    hasAutoPort,
+    containerPort,
+    ownsData,
   }
 }
 
@@ -112,7 +116,10 @@ export function releaseSpecOf(spec: ServiceSpec): ServiceSpec {
     name: `${name}${RELEASE_SUFFIX}`,
     command: release,
     ready: {},
-    ...{ pool: undefined, port: undefined, containerPort: undefined, hasAutoPort: false },
+    pool: undefined,
+    port: undefined,
+    containerPort: undefined,
+    hasAutoPort: false,
     ...(image !== undefined && { ports: [], labels: {}, healthcheck: { test: ['NONE'] } }),
   }
 }
@@ -188,7 +195,10 @@ export function hashOf(spec: ServiceSpec): string {
     spec
   const ofContainer = [containerPort, entrypoint, ports, volumes, networks, labels, healthcheck]
   const input = JSON.stringify([
-    ...[command, variables, cwd ?? null, user ?? null],
+    command,
+    variables,
+    cwd ?? null,
+    user ?? null,
     ...(spec.no_new_privileges === false ? ['new privileges'] : []),
     ...(image === undefined ? [] : [image, ...ofContainer, mem_limit, cpus]),
   ])

@@ -47,8 +47,10 @@ test('services in traffic are not stopped while balancers cannot drain them', ()
 test('a renamed service waits until the service with the old name has released the port', () => {
   const found = [runs(service('w1')), runs(service('w2', 'a', 3001), 'stopped')]
   expect(nextSteps([service('w2', 'a', 3001)], found, false)[0]).toEqual({
-    ...{ kind: 'wait-for-port', key: 'w2' },
-    ...{ port: 3001, holder: 'w1' },
+    kind: 'wait-for-port',
+    key: 'w2',
+    port: 3001,
+    holder: 'w1',
   })
 })
 
@@ -64,16 +66,20 @@ function act(
   turn: number,
 ): ManagedService[] {
   const taken = new Map(nextSteps(wanted, running, true).map(step => [step.key, step.kind]))
-  const next = running.flatMap((one, at) => {
-    const kind = taken.get(one.spec.name)
+  const next = running.flatMap((instance, at) => {
+    const kind = taken.get(instance.spec.name)
     if (kind === 'remove') return []
-    if (kind === 'start') return [{ ...one, state: 'starting' as const }]
+    if (kind === 'start') return [{ ...instance, state: 'starting' as const }]
     if (kind === 'stop')
-      return [{ ...one, state: one.wasReady ? ('stopping' as const) : ('stopped' as const) }]
-    if ((turn + at) % 3 !== 0) return [one]
-    if (one.state === 'starting')
-      return [{ ...one, state: 'ready' as const, wasReady: true, hasNewConfig: false }]
-    return [one.state === 'stopping' ? { ...one, state: 'stopped' as const, wasReady: false } : one]
+      return [{ ...instance, state: instance.wasReady ? ('stopping' as const) : ('stopped' as const) }]
+    if ((turn + at) % 3 !== 0) return [instance]
+    if (instance.state === 'starting')
+      return [{ ...instance, state: 'ready' as const, wasReady: true, hasNewConfig: false }]
+    return [
+      instance.state === 'stopping'
+        ? { ...instance, state: 'stopped' as const, wasReady: false }
+        : instance,
+    ]
   })
   const missing = wanted.filter(({ name }) => !next.some(({ spec }) => spec.name === name))
   return [...next, ...missing.map(spec => runs(spec, 'stopped', true))]

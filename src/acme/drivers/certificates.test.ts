@@ -55,7 +55,10 @@ async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = (
       nowMs: () => systemClock.nowMs() + elapsedMs,
       wallMs: () => Date.now() + wall.offsetMs,
     },
-    ...{ node, files, log: silentLog, random: systemRandom },
+    node,
+    files,
+    log: silentLog,
+    random: systemRandom,
     balancerKey: KEY,
     record: ({ command, outcome }) => history.push(`${command}: ${outcome}`),
     runCommand: () => Promise.resolve(),
@@ -100,7 +103,7 @@ test('two balancers that announce an order at the same moment make only one', as
   let isMet = false
   // The first balancer that wants to order gets no answer until the second one wants that, too.
   const askOtherOf = (self: number) => async () => {
-    const wanting = both.filter(one => one.sharedState().ordering !== undefined)
+    const wanting = both.filter(balancer => balancer.sharedState().ordering !== undefined)
     isMet ||= wanting.length === 2
     if (isMet) haveAnnounced.resolve()
     else if (wanting[0] !== undefined && wanting[0] === both[self]) await haveAnnounced.promise
@@ -158,17 +161,22 @@ test('a balancer copies no certificate that no known authority has signed, and t
   const good = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
   const [certificate, key] = [join(tier.directory, 'forged.crt'), join(tier.directory, 'forged.key')]
   await tier.exec(
-    ...['openssl', 'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes'],
-    ...[
-      '-subj',
-      '/CN=forged',
-      '-addext',
-      `subjectAltName=DNS:${HOST}`,
-      '-keyout',
-      key,
-      '-out',
-      certificate,
-    ],
+    'openssl',
+    'req',
+    '-x509',
+    '-newkey',
+    'ec',
+    '-pkeyopt',
+    'ec_paramgen_curve:P-256',
+    '-nodes',
+    '-subj',
+    '/CN=forged',
+    '-addext',
+    `subjectAltName=DNS:${HOST}`,
+    '-keyout',
+    key,
+    '-out',
+    certificate,
   )
   const [, issuer = ''] = good.pem.match(/-----BEGIN CERTIFICATE.*?END CERTIFICATE-----/gs) ?? []
   const chain = `${readFileSync(certificate, 'utf8')}${issuer}` // a true authority that has not signed it

@@ -109,7 +109,7 @@ export class Certificates {
     const { files, clock } = this.#deps
     const { directory, ca } = this.#withAccount(settings)
     const added: HostState[] = []
-    for (const host of hosts.filter(one => !this.#states.has(one))) {
+    for (const host of hosts.filter(host => !this.#states.has(host))) {
       const { certificate, attempt } = await files.read(host)
       added.push(new HostState(host, directory, certificate, attempt))
     }
@@ -267,10 +267,16 @@ export class Certificates {
     this.#recordOnce(from, 'copy', host, newer)
   }
 
-  #recordOnce(actor: string, verb: string, host: string, one: Certificate, refusal?: string): void {
+  #recordOnce(
+    actor: string,
+    verb: string,
+    host: string,
+    certificate: Certificate,
+    refusal?: string,
+  ): void {
     const outcome = refusal === undefined ? 'done' : `refused: ${refusal}`
-    const command = `${verb} certificate ${host} (${one.fingerprint.slice(0, 11)}) with its key`
-    const id = [actor, verb, one.fingerprint, outcome].join()
+    const command = `${verb} certificate ${host} (${certificate.fingerprint.slice(0, 11)}) with its key`
+    const id = [actor, verb, certificate.fingerprint, outcome].join()
     if (this.#recorded.has(id)) return
     if (this.#recorded.size >= RECORDED_MAX) this.#recorded.clear()
     this.#recorded.add(id)

@@ -152,7 +152,7 @@ class Ordering {
   async #authorize(order: Order, { status, url, challenges }: Authorization): Promise<void> {
     if (status === 'valid') return
     const type = this.#request.host.startsWith('*.') ? 'dns-01' : 'http-01'
-    const challenge = challenges.find(one => one.type === type)
+    const challenge = challenges.find(offered => offered.type === type)
     if (challenge === undefined) throw new OrderError('acme-refused', `it offers no challenge ${type}`)
     const answer = await this.#client.getChallengeKeyAuthorization(challenge)
     try {
@@ -162,7 +162,7 @@ class Ordering {
         (await this.#client.getAuthorizations({ ...order, authorizations: [url] }))[0]
       const checked = await this.#waitWhile('pending', read)
       if (checked.status === 'valid') return
-      const error = checked.challenges.find(one => one.type === type)?.error
+      const error = checked.challenges.find(offered => offered.type === type)?.error
       throw new OrderError(
         'acme-challenge',
         detailOf(error) ?? `the authorization is ${checked.status}`,

@@ -67,7 +67,8 @@ class Site {
     }
     const own = { ownTags: {}, set: () => Promise.resolve() }
     this.configuring = new Configuring(this.written, {
-      ...{ readConfig: () => this.written, generations },
+      readConfig: () => this.written,
+      generations,
       saveFiles: () => Promise.resolve(),
       balancing: balancing as unknown as Balancing,
       journal: { append: entry => this.outcomes.push(entry.kind === 'command' ? entry.outcome : '') },

@@ -108,11 +108,11 @@ export class Generations {
   /** Finds a generation. Default: the one before the current one. @throws NoGenerationError */
   find(number: number | undefined): Generation {
     const current = this.current()?.number ?? 0
-    const generation = this.#all.findLast(one =>
-      number === undefined ? one.number < current : one.number === number,
+    const generation = this.#all.findLast(candidate =>
+      number === undefined ? candidate.number < current : candidate.number === number,
     )
     if (generation !== undefined) return generation
-    const known = this.#all.map(one => one.number)
+    const known = this.#all.map(other => other.number)
     throw new NoGenerationError(number, known)
   }
 

@@ -29,7 +29,8 @@ export function certificateMessages({
   const [node, nowMs] = [serf.local().name, clock.wallMs()]
   const managed = certificates?.status() ?? []
   const loaded = balancing?.balancer.certificates()
-  const isUnused = (one: CertificateStatus) => loaded?.every(({ path }) => path !== one.path) === true
+  const isUnused = (certificate: CertificateStatus) =>
+    loaded?.every(({ path }) => path !== certificate.path) === true
   const ownFiles = (loaded ?? []).filter(file => managed.every(({ path }) => path !== file.path))
   return [
     ...managed.map(status => {

@@ -4,7 +4,10 @@ import { VirtualClock } from '../../../test/support/index.ts'
 import { EventLog } from './event-log.ts'
 
 const deploy = (version: string): SerfEvent => ({
-  ...{ kind: 'user', name: 'deploy', ltime: 1, coalesce: false },
+  kind: 'user',
+  name: 'deploy',
+  ltime: 1,
+  coalesce: false,
   payload: Buffer.from(version),
 })
 const payloads = (page: { events: readonly { readonly payload?: string | undefined }[] }) =>

@@ -122,22 +122,14 @@ test('the journal shows whether an agent was stopped, handed over, was killed or
     reason?: string
   }[]
   expect(agents.map(({ event, reason }) => [event, reason?.slice(0, 16)])).toEqual([
-    ...[
-      ['started', undefined],
-      ['stopped', undefined],
-    ],
-    ...[
-      ['started', undefined],
-      ['handed over', undefined],
-    ],
-    ...[
-      ['started', undefined],
-      ['stopped', 'its start failed'],
-    ],
-    ...[
-      ['started', undefined],
-      ['started', 'the previous age'],
-    ],
+    ['started', undefined],
+    ['stopped', undefined],
+    ['started', undefined],
+    ['handed over', undefined],
+    ['started', undefined],
+    ['stopped', 'its start failed'],
+    ['started', undefined],
+    ['started', 'the previous age'],
   ])
 })
 
@@ -173,24 +165,20 @@ test('the journal knows the pools at any time, and a new agent records changes t
   const found = clock.wallMs()
   clock.advance(1000)
   before.recordReceipt({
-    ...{
-      id: 'r1',
-      actor: 'muster',
-      causes: [],
-      method: 'runtime',
-      reasons: [],
-      commands: [],
-      tookMs: 1,
-    },
+    id: 'r1',
+    actor: 'muster',
+    causes: [],
+    method: 'runtime',
+    reasons: [],
+    commands: [],
+    tookMs: 1,
     changes: [
       {
-        ...{
-          pool: 'web',
-          server: 'web-3',
-          address: '10.0.0.3:80',
-          before: null,
-          reason: { code: 'announced' },
-        },
+        pool: 'web',
+        server: 'web-3',
+        address: '10.0.0.3:80',
+        before: null,
+        reason: { code: 'announced' },
         after: { state: 'ready', weight: 1 },
       },
     ],
@@ -235,7 +223,9 @@ test('the API returns records of the journal with times in ISO 8601', async () =
   journal.append({ kind: 'guard', guard: 'minimum', what: 'refused', pool: 'web' })
   const at = new Date(clock.wallMs()).toISOString()
   expect(await historyOf(journal, { what: 'web' })).toMatchObject({
-    ...{ more: false, damaged: 0, begins: at },
+    more: false,
+    damaged: 0,
+    begins: at,
     records: [{ at, kind: 'guard', guard: 'minimum' }],
   })
   expect(await historyOf(journal, { at: 0 })).toMatchObject({

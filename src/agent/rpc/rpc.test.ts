@@ -17,7 +17,9 @@ test('the journal has each RPC command that changes something, with its outcome 
   } as unknown as Serf
   const config = { node: { name: 'web-1', isNamed: true, tags: {} }, event_handlers: [] }
   const backend = rpcBackend(config, {
-    ...{ clock: new VirtualClock(), log: silentLog, serf },
+    clock: new VirtualClock(),
+    log: silentLog,
+    serf,
     journal: { append: entry => records.push(entry as CommandEntry) },
     tags: { set: async () => undefined },
     agent: { leave: async () => undefined, stopAfterLeave: async () => undefined },

@@ -80,7 +80,7 @@ export class HostMeter {
   }
 
   async #sample(subjects: readonly Subject[]): Promise<Sample> {
-    const processes = await readProcesses(subjects.some(one => one.containerId !== undefined))
+    const processes = await readProcesses(subjects.some(subject => subject.containerId !== undefined))
     return { atMs: this.#deps.clock.nowMs(), cpu: readCpu(), processes }
   }
 }
@@ -102,7 +102,7 @@ async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<S
   const usedMs = cpuMsOf(processes) - cpuMsOf(processesOf(subject, before))
   return {
     ...known,
-    startedAtMs: Math.min(...processes.map(one => one.startedAtMs)),
+    startedAtMs: Math.min(...processes.map(facts => facts.startedAtMs)),
     cpu: Math.max(0, usedMs / (now.atMs - before.atMs)),
     memoryBytes: memoryBytesOf(processes.map(({ pid }) => pid)),
     diskFreeBytes: (await readDisk(`/proc/${first.pid}/cwd`))?.freeBytes,
@@ -113,8 +113,8 @@ async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<S
 function processesOf({ pid, containerId }: Subject, { processes }: Sample): ProcessUsage[] {
   if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
   const children = groupBy(processes, ({ parent }) => parent)
-  const found = new Set(processes.filter(one => one.pid === pid || one.session === pid))
-  for (const one of found) for (const child of children.get(one.pid) ?? []) found.add(child)
+  const found = new Set(processes.filter(facts => facts.pid === pid || facts.session === pid))
+  for (const parent of found) for (const child of children.get(parent.pid) ?? []) found.add(child)
   return [...found]
 }
 

@@ -68,7 +68,11 @@ function accessReportOf(record: AccessRecord): LogLineReport {
     service: ACCESS_LOG,
     line: [...parts, `${pool}/${server ?? '-'}`, ...(endedEarly ? [ending] : [])].join(' '),
     request: {
-      ...{ client, method, path, ms, pool },
+      client,
+      method,
+      path,
+      ms,
+      pool,
       ...(status < 0 ? {} : { status }),
       ...(server === undefined ? {} : { server }),
       ...(endedEarly ? { ending } : {}),

@@ -96,8 +96,11 @@ function service(
   const script = `trap '${write(`${version} ends`)}; exit' TERM; ${write(`${version} starts`)}; i=0
     while [ $i -lt 1200 ]; do i=$((i+1)); sleep 0.05; done`
   const settings = schema.parse({
-    ...{ command: ['sh', '-c', script], env: { VERSION: version } },
-    ...{ pool: 'web', port: name.endsWith('1') ? 3001 : 3002, ready: { tcp: openPort } },
+    command: ['sh', '-c', script],
+    env: { VERSION: version },
+    pool: 'web',
+    port: name.endsWith('1') ? 3001 : 3002,
+    ready: { tcp: openPort },
     restart: { max: '1s', quarantine_after: 3 },
     ...more,
   })

@@ -119,7 +119,7 @@ export class HostServices {
     const { supervisor, tags } = this.#deps
     const rejected = supervisor
       .services()
-      .filter(one => one.state === 'ready' && tags.isDraining(one))
+      .filter(service => service.state === 'ready' && tags.isDraining(service))
       .map(({ name }) => ({ code: 'service-rejected', service: name }) as const)
     const warnings = [...this.#leavingServices.warnings.values(), ...rejected]
     const blocked = supervisor.blockedChange()
@@ -136,10 +136,10 @@ export class HostServices {
     const { supervisor } = this.#deps
     const changes = supervisor.preview('configuration', next)
     const textOf = ({ name, change }: (typeof changes)[number]) => {
-      const spec = next.find(one => one.name === name)
+      const spec = next.find(wanted => wanted.name === name)
       if (spec === undefined) return `${name}: drained and stopped`
       if (change === 'new') return `${name}: new`
-      const before = supervisor.wanted('configuration').find(one => one.name === name)
+      const before = supervisor.wanted('configuration').find(running => running.name === name)
       const files = before === undefined ? [] : envFileChanges(before, spec)
       const cause = files.join(' and ') || 'its configuration has changed'
       return `${name}: replaced, because ${cause} (${replacementText(spec)})`
@@ -238,7 +238,7 @@ export class HostServices {
     const { serf, peers, clock } = this.#deps
     const all = this.#instancesOf(service)
     const reportOf = (name: string) => {
-      const instances = all.filter(one => one.name === name)
+      const instances = all.filter(instance => instance.name === name)
       const warning = this.#leavingServices.warnings.get(name)
       return rolloutOf(name, {
         serf,

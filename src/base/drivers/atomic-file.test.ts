@@ -23,22 +23,18 @@ test('the first write to a path removes the temporary files of killed processes,
   const { pid: dead, ppid } = { pid: await deadPid(), ppid: process.ppid }
   const torn = [`file.${dead}.tmp`, `file.${dead}-2.tmp`]
   const others = [
-    ...[
-      `file.${ppid}.tmp`,
-      `file.0.tmp`,
-      `file.99999999.tmp`,
-      `file.-1.tmp`,
-      `file.${dead}.tmp.old`,
-      `file.${dead}`,
-    ],
-    ...[
-      `other.${dead}.tmp`,
-      `afile.${dead}.tmp`,
-      `file.${dead}\n.tmp`,
-      'file.tmp',
-      'file..tmp',
-      'fileX1.tmp',
-    ],
+    `file.${ppid}.tmp`,
+    `file.0.tmp`,
+    `file.99999999.tmp`,
+    `file.-1.tmp`,
+    `file.${dead}.tmp.old`,
+    `file.${dead}`,
+    `other.${dead}.tmp`,
+    `afile.${dead}.tmp`,
+    `file.${dead}\n.tmp`,
+    'file.tmp',
+    'file..tmp',
+    'fileX1.tmp',
   ]
   for (const name of [...torn, ...others]) await writeFile(join(directory, name), 'half of i')
   await mkdir(join(directory, `file.${dead}-3.tmp`)) // a directory, so not a temporary file

@@ -24,7 +24,7 @@ export function limitConnections(
     open.set(socket, ip)
     socket.once('close', () => open.delete(socket))
     if (open.size <= PER_ADDRESS_MAX) return
-    const byAddress = [...groupBy(open.keys(), one => open.get(one)).values()]
+    const byAddress = [...groupBy(open.keys(), connection => open.get(connection)).values()]
     const most = byAddress.reduce((a, b) => (b.length > a.length ? b : a))
     const isFull = open.size > (open === ofMembers ? OF_MEMBERS_MAX : OF_STRANGERS_MAX)
     const [oldest] = most

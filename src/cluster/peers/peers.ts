@@ -46,7 +46,7 @@ export async function startPeers(
     const deps = { log: componentLog(log, 'api'), balancerKey, backend }
     try {
       const isMember = (ip: string) =>
-        serf.members().some(one => one.ip === ip && one.status === 'alive')
+        serf.members().some(member => member.ip === ip && member.status === 'alive')
       scope.use(await startPeerApi(address, ring, deps, isMember))
     } catch (failure) {
       const fields = { address: formatAddress(address), reason: messageOf(failure) }

@@ -89,7 +89,10 @@ test('an agent that has answered is not asked again, and answers of other nodes 
   const { asked, clock, peers } = cluster([['stranger', 'web-1']])
   const { silent, answers, atMs } = await outcome(clock, peers.askNodes(CALL, ['web-1'], 'web'))
   expect({ silent, names: [...answers.keys()], atMs, asked }).toEqual({
-    ...{ silent: [], names: ['web-1'], atMs: 0, asked: [['web-1']] },
+    silent: [],
+    names: ['web-1'],
+    atMs: 0,
+    asked: [['web-1']],
   })
 })
 

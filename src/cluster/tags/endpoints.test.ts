@@ -53,8 +53,8 @@ test('up to 32 endpoints are listed one by one, and more as ranges', () => {
       .map(({ port }) => port)
       .join('+'),
   )
-  const draining = ready(200).map(one =>
-    one.port === 3100 ? { ...one, weight: 5, state: 'draining' as const } : one,
+  const draining = ready(200).map(endpoint =>
+    endpoint.port === 3100 ? { ...endpoint, weight: 5, state: 'draining' as const } : endpoint,
   )
   expect(formatPoolTag(draining)).toBe('3000-3099+3100*5!+3101-3199')
 })

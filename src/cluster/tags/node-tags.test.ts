@@ -58,7 +58,7 @@ function hostWith(count: number, step: number, log: Log = silentLog) {
     port: 20_000 + i * step,
     weight: 1,
   }))
-  const specs = endpoints.map((one, i) => makeServiceSpec(`web-${i}`, ['true'], one))
+  const specs = endpoints.map((endpoint, i) => makeServiceSpec(`web-${i}`, ['true'], endpoint))
   const services = endpoints.map(
     (endpoint, i) =>
       ({ name: `web-${i}`, state: 'ready', instance: { id: 'a' }, endpoint }) as ServiceStatus,

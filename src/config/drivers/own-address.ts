@@ -27,14 +27,14 @@ export function watchAddress(
   clock: Clock,
   scope: Scope,
 ): void {
-  const name = Object.keys(networkInterfaces()).find(one => ipsOf(one).includes(ip))
+  const name = Object.keys(networkInterfaces()).find(key => ipsOf(key).includes(ip))
   if (name === undefined) return // for example an address of NAT in `advertise`
   scope.run(async signal => {
     for (;;) {
       await sleep(clock, WATCH_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
-      const ips = ipsOf(name).filter(one => isIP(one) === isIP(ip))
-      onLook(ips.includes(ip) ? undefined : ips.find(one => !LINK_LOCAL.test(one)))
+      const ips = ipsOf(name).filter(own => isIP(own) === isIP(ip))
+      onLook(ips.includes(ip) ? undefined : ips.find(own => !LINK_LOCAL.test(own)))
     }
   })
 }

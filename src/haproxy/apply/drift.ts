@@ -122,7 +122,9 @@ export class Drift {
       if (policy === 'adopt' && targetOf(planned, subject) === target) continue
       this.#kept.delete(subject)
       const isAbout = ({ what }: DriftReport) => what === subject || what.startsWith(`${subject} (`)
-      this.reports = this.reports.map(one => (isAbout(one) ? { ...one, outcome: 'restored' } : one))
+      this.reports = this.reports.map(report =>
+        isAbout(report) ? { ...report, outcome: 'restored' } : report,
+      )
     }
   }
 

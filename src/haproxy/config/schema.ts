@@ -273,13 +273,13 @@ const LINES_RULE = 'takes a line for HAProxy, a list of lines, or a text of seve
 const extraLines = z
   .union([text, z.array(text)], LINES_RULE)
   .transform((given, context) => {
-    const lines = [given].flat().flatMap(part => part.split(/[\r\n]+/).map(one => one.trim()))
-    const header = lines.find(one => SECTIONS.has(one.split(/\s/, 1)[0] ?? ''))
+    const lines = [given].flat().flatMap(part => part.split(/[\r\n]+/).map(line => line.trim()))
+    const header = lines.find(line => SECTIONS.has(line.split(/\s/, 1)[0] ?? ''))
     const message = `"${header}" begins another section; that needs a template of your own (muster template)`
     if (header !== undefined) context.issues.push({ code: 'custom', message, input: given })
     if (lines.some(line => /\btrack-sc2\b/.test(line)))
       context.issues.push({ code: 'custom', message: COUNTER_IS_TAKEN, input: given })
-    return lines.filter(one => one !== '')
+    return lines.filter(line => line !== '')
   })
   .prefault([])
 
@@ -455,7 +455,7 @@ function withHttpsDefaults(
   for (const [name, given] of Object.entries(frontends)) {
     if (given.tls === null || given.tls.hosts.length === 0) continue
     const hasPort80 = Object.values(completed).some(({ bind }) =>
-      bind.some(one => /:80(?: |$)/.test(one)),
+      bind.some(address => /:80(?: |$)/.test(address)),
     )
     const bind = given.bind.length > 0 || hasPort80 || given.mode === 'tcp' ? given.bind : [':80']
     completed[name] = { ...given, bind, pool: poolsOf(given).length === 0 ? firstPool : given.pool }

@@ -325,7 +325,7 @@ export class HaproxyControl {
   #hasSocket(): boolean {
     const line = `stats socket ${this.#paths.admin}`
     return this.loaded.some(({ lines }) =>
-      lines.some(one => one === line || one.startsWith(`${line} `)),
+      lines.some(other => other === line || other.startsWith(`${line} `)),
     )
   }
 

@@ -260,7 +260,9 @@ test.each(['slots', 'named'] as const)(
     const serversOf = (balancer: Awaited<ReturnType<typeof start>>) =>
       balancer
         .status()
-        .pools.flatMap(pool => pool.servers.map(one => `${one.name} ${one.ip} ${one.state}`))
+        .pools.flatMap(pool =>
+          pool.servers.map(server => `${server.name} ${server.ip} ${server.state}`),
+        )
     const first = await start()
     expect(serversOf(first)).toEqual([])
     first.setServers([named])
@@ -335,14 +337,16 @@ test.each([
     const port = freshPort()
     const web = { ...PATIENT, check: { http: '/up', interval: '100ms' } }
     const { start, config } = await rig({
-      ...{ template, reloadSpacingMs: 100, pools: poolsOf({ web }) },
+      template,
+      reloadSpacingMs: 100,
+      pools: poolsOf({ web }),
       frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
     })
     const balancer = await start()
     const first = await ledgerServer('127.0.196.31')
     const second = back === 'same' ? first : await ledgerServer('127.0.196.32')
     const isReady = () =>
-      until(() => balancer.status().pools[0]?.servers.some(one => one.state === 'ready') === true)
+      until(() => balancer.status().pools[0]?.servers.some(server => server.state === 'ready') === true)
     balancer.setServers([first.server])
     await isReady()
     await balancer.whenIdle()
@@ -378,8 +382,8 @@ test.each([
     expect(balancer.status().reloads - reloads).toBeGreaterThanOrEqual(
       template === 'named' && back === 'another' ? applied + 1 : applied,
     )
-    const executed = [...new Set([first, second])].flatMap(one =>
-      one.executed.filter(line => !line.includes('/up')),
+    const executed = [...new Set([first, second])].flatMap(application =>
+      application.executed.filter(line => !line.includes('/up')),
     )
     expect(new Set(executed).size).toBe(outcomes.length)
     if (end === 'withdrawn') expect(executed.length).toBe(outcomes.length)
@@ -484,10 +488,7 @@ test('a forwarded request and its answer are unchanged, except for hop-by-hop he
   const answer = await from({ method: 'POST', body: 'abc', chunked: true, headers: host })
   expect(answer).toMatchObject({ status: 201, cookies: ['a=1', 'b=2'] })
   expect(seen[0]?.map(text => text.toLowerCase()).toSorted()).toEqual(
-    [
-      ...['host', 'shop.example.org', 'x-own', 'é'],
-      ...['content-length', '3', 'connection', 'close'],
-    ].toSorted(),
+    ['host', 'shop.example.org', 'x-own', 'é', 'content-length', '3', 'connection', 'close'].toSorted(),
   )
 })
 

@@ -135,7 +135,7 @@ export class RequestQueue {
 
   /** Counts the requests that have waited since the pool's socket was opened. */
   countWaited(pool: string): number {
-    return [...this.#listeners.values()].find(one => one.pool.name === pool)?.waitedCount ?? 0
+    return [...this.#listeners.values()].find(listener => listener.pool.name === pool)?.waitedCount ?? 0
   }
 
   /** Answers the requests of these pools with 503 at once, because no server is expected soon. */

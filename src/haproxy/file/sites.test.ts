@@ -203,8 +203,14 @@ test("a TCP pool forwards bytes and sends the client's address by the PROXY prot
   await new Promise<void>(listening => backend.listen(own, '127.0.182.15', listening))
   endings.push(async () => void backend.close())
   const pg: WantedServer = {
-    ...{ pool: 'pg', name: 'pg-1', host: 'pg-1', ip: '127.0.182.15', port: own, weight: 1 },
-    ...{ state: 'ready', liveness: 'alive' },
+    pool: 'pg',
+    name: 'pg-1',
+    host: 'pg-1',
+    ip: '127.0.182.15',
+    port: own,
+    weight: 1,
+    state: 'ready',
+    liveness: 'alive',
   }
   const { configPath } = await site({
     frontends: frontendsOf({
@@ -303,12 +309,12 @@ test('two balancers give a server the same cookie, even if it is in different sl
     const slots = balancer.status().pools[0]?.servers.map(server => `${server.slot} ${server.ip}`)
     return { cookies: Object.fromEntries(cookies), slots: slots?.toSorted(), port }
   }
-  const one = await cookiesOf(servers)
+  const before = await cookiesOf(servers)
   const other = await cookiesOf(servers.toReversed())
-  expect(Object.keys(one.cookies)).toHaveLength(3)
-  expect(other.cookies).toEqual(one.cookies)
-  expect(other.slots).not.toEqual(one.slots)
-  for (const [ip, cookie] of Object.entries(one.cookies)) {
+  expect(Object.keys(before.cookies)).toHaveLength(3)
+  expect(other.cookies).toEqual(before.cookies)
+  expect(other.slots).not.toEqual(before.slots)
+  for (const [ip, cookie] of Object.entries(before.cookies)) {
     const headers = { cookie: cookie.split(';')[0] as string }
     expect((await ask(other.port, { headers })).body).toBe(ip)
     expect((await ask(other.port, { headers, method: 'POST' })).body).toBe(ip)

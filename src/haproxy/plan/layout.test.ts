@@ -79,12 +79,12 @@ test('the same servers in the same slots always give the same file, whatever fil
 })
 
 const FILLING: readonly WantedServer[] = Array.from({ length: 20 }, (_, at) => ({
-  ...{
-    pool: at % 2 === 0 ? 'web' : 'api',
-    name: `fill-${at}`,
-    host: `fill-${at}`,
-    ip: `10.0.1.${at + 1}`,
-    port: 80,
-  },
-  ...{ weight: 1, state: 'ready', liveness: 'alive' },
+  pool: at % 2 === 0 ? 'web' : 'api',
+  name: `fill-${at}`,
+  host: `fill-${at}`,
+  ip: `10.0.1.${at + 1}`,
+  port: 80,
+  weight: 1,
+  state: 'ready',
+  liveness: 'alive',
 }))

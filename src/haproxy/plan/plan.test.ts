@@ -114,7 +114,7 @@ test('the parser accepts any text', () => {
 test('a server that is known to be down stays out of traffic after a reload that renames it', () => {
   const file = (names: readonly string[]) =>
     parseStructure(
-      `backend web\n${names.map((one, at) => `  server ${one} 10.0.0.${at + 1}:80 check\n`).join('')}`,
+      `backend web\n${names.map((name, at) => `  server ${name} 10.0.0.${at + 1}:80 check\n`).join('')}`,
     )
   const ready = { port: 80, weight: 1, admin: 'ready' } as const
   const servers = new Map<string, LiveServer>([

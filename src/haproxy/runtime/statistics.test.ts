@@ -2,31 +2,32 @@ import { expect, test } from 'vitest'
 import { parseStatistics } from './statistics.ts'
 
 const COLUMNS = [
-  ...[
-    'pxname',
-    'svname',
-    'qcur',
-    'scur',
-    'stot',
-    'econ',
-    'eresp',
-    'wretr',
-    'wredis',
-    'status',
-    'weight',
-    'chkfail',
-  ],
-  ...[
-    'lastchg',
-    'downtime',
-    'type',
-    'rate',
-    'check_status',
-    'check_code',
-    'check_duration',
-    'hrsp_5xx',
-  ],
-  ...['req_tot', 'lastsess', 'last_chk', 'rtime', 'ttime', 'addr'],
+  'pxname',
+  'svname',
+  'qcur',
+  'scur',
+  'stot',
+  'econ',
+  'eresp',
+  'wretr',
+  'wredis',
+  'status',
+  'weight',
+  'chkfail',
+  'lastchg',
+  'downtime',
+  'type',
+  'rate',
+  'check_status',
+  'check_code',
+  'check_duration',
+  'hrsp_5xx',
+  'req_tot',
+  'lastsess',
+  'last_chk',
+  'rtime',
+  'ttime',
+  'addr',
 ]
 
 function row(cells: Readonly<Record<string, string>>): string {
@@ -39,32 +40,29 @@ test('the statistics of a server that is down show its last check and its number
   const text = csv(
     row({ pxname: 'web', svname: 'BACKEND', type: '1', status: 'UP' }),
     row({
-      ...{
-        pxname: 'web',
-        svname: 'slot1',
-        type: '2',
-        status: 'DOWN',
-        lastchg: '42',
-        chkfail: '3',
-      },
-      ...{
-        check_status: '* L7STS',
-        check_code: '500',
-        check_duration: '2',
-        last_chk: '"no, ""really"""',
-      },
-      ...{ addr: '10.0.0.7:3000', weight: '1', stot: '9', lastsess: '-1' },
+      pxname: 'web',
+      svname: 'slot1',
+      type: '2',
+      status: 'DOWN',
+      lastchg: '42',
+      chkfail: '3',
+      check_status: '* L7STS',
+      check_code: '500',
+      check_duration: '2',
+      last_chk: '"no, ""really"""',
+      addr: '10.0.0.7:3000',
+      weight: '1',
+      stot: '9',
+      lastsess: '-1',
     }),
   )
   expect(parseStatistics(text)).toMatchObject([
     {
-      ...{
-        backend: 'web',
-        server: 'slot1',
-        address: '10.0.0.7:3000',
-        status: 'DOWN',
-        statusAgeMs: 42_000,
-      },
+      backend: 'web',
+      server: 'slot1',
+      address: '10.0.0.7:3000',
+      status: 'DOWN',
+      statusAgeMs: 42_000,
       check: { status: 'L7STS', code: 500, tookMs: 2, words: 'no, "really"', failed: 3 },
       traffic: { requests: 9, quietMs: undefined },
     },
@@ -86,6 +84,6 @@ test('text that is not `show stat` gives no servers, and missing columns are emp
     '# type\n2\n"\n,,,"',
     '\0\xff',
   ])
-    for (const one of parseStatistics(text))
-      expect(one).toMatchObject({ status: '', traffic: { requests: 0 } })
+    for (const statistics of parseStatistics(text))
+      expect(statistics).toMatchObject({ status: '', traffic: { requests: 0 } })
 })

@@ -51,7 +51,7 @@ function countersOf(row: StatRow) {
     /** Answers with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
     errors: isHttp ? count('hrsp_5xx') : count('econ'),
     /** Requests whose connection HAProxy has closed without an answer. No column counts them. */
-    unanswered: isHttp ? ended - answered.reduce((sum, one) => sum + one) : 0,
+    unanswered: isHttp ? ended - answered.reduce((sum, count) => sum + count) : 0,
     /** Answers from a server or from HAProxy. A client that leaves can get a 400 that it never sees. */
     answers: isHttp ? answered.reduce((sum, count) => sum + count) : ended,
     /** Requests whose client has left before the end of the answer. */

@@ -71,55 +71,55 @@ function node(hosts: Set<number>, answers: (address: string) => boolean = () => 
 const addressOf = (host: number) => formatAddress(at(host))
 
 test('a node sends a query at once, and joins the agents that respond when no new one has responded for 100 ms', async () => {
-  const one = node(new Set([1, 2, 3]))
-  await one.run(50)
-  expect([one.asks.length, one.joins]).toEqual([1, []])
-  await one.run(200)
-  expect(one.joins).toEqual([addressOf(2), addressOf(3)]) // not its own address
-  await one.run(180_000)
-  expect(one.asks).toHaveLength(4) // every 60 s, as in Serf
-  expect(one.joins).toHaveLength(2)
-  await one.end()
+  const finder = node(new Set([1, 2, 3]))
+  await finder.run(50)
+  expect([finder.asks.length, finder.joins]).toEqual([1, []])
+  await finder.run(200)
+  expect(finder.joins).toEqual([addressOf(2), addressOf(3)]) // not its own address
+  await finder.run(180_000)
+  expect(finder.asks).toHaveLength(4) // every 60 s, as in Serf
+  expect(finder.joins).toHaveLength(2)
+  await finder.end()
 })
 
 test('a node that is alone sends a query after 1, 2, 4 and 8 s, then every 15 s, and again soon after it has lost all others', async () => {
   const hosts = new Set<number>()
-  const one = node(hosts)
-  await one.run(60_000)
-  expect(one.asks.map(ms => Math.round((ms - (one.asks[0] ?? 0)) / 1000))).toEqual(
-    [0, 1, 3, 7, 15, 30, 45, 60].slice(0, one.asks.length),
+  const finder = node(hosts)
+  await finder.run(60_000)
+  expect(finder.asks.map(ms => Math.round((ms - (finder.asks[0] ?? 0)) / 1000))).toEqual(
+    [0, 1, 3, 7, 15, 30, 45, 60].slice(0, finder.asks.length),
   )
-  expect(one.asks.length).toBeGreaterThanOrEqual(7)
+  expect(finder.asks.length).toBeGreaterThanOrEqual(7)
   hosts.add(2)
-  await one.run(16_000)
-  expect(one.joins).toEqual([addressOf(2)])
-  one.others.clear() // the other node restarts with a new address
+  await finder.run(16_000)
+  expect(finder.joins).toEqual([addressOf(2)])
+  finder.others.clear() // the other node restarts with a new address
   hosts.delete(2)
   hosts.add(9)
-  await one.run(6_000)
-  expect(one.joins).toEqual([addressOf(2), addressOf(9)])
-  await one.end()
+  await finder.run(6_000)
+  expect(finder.joins).toEqual([addressOf(2), addressOf(9)])
+  await finder.end()
 })
 
 test('an agent that does not answer is logged once, and tried again each time it is found (Serf tries it only once)', async () => {
   let isUp = false
-  const one = node(new Set([2]), () => isUp)
-  await one.run(20_000)
-  expect(one.joins.length).toBeGreaterThan(2)
+  const finder = node(new Set([2]), () => isUp)
+  await finder.run(20_000)
+  expect(finder.joins.length).toBeGreaterThan(2)
   const failed = 'an agent that was found by mDNS does not answer; trying again when it is found again'
-  expect(one.lines).toEqual([failed])
+  expect(finder.lines).toEqual([failed])
   isUp = true
-  await one.run(20_000)
-  expect(one.lines).toEqual([failed, 'joined an agent that was found by mDNS'])
-  await one.end()
+  await finder.run(20_000)
+  expect(finder.lines).toEqual([failed, 'joined an agent that was found by mDNS'])
+  await finder.end()
 })
 
 test('a host that responds with thousands of addresses makes a node try only 64 of them for each query', async () => {
-  const one = node(new Set(), () => false)
-  await one.run(50)
+  const finder = node(new Set(), () => false)
+  await finder.run(50)
   for (let host = 0; host < 5_000; host++) {
     const away = { ip: `10.1.${host >> 8}.${host & 255}`, port: 7946 }
-    one.discovery.handleResponse(
+    finder.discovery.handleResponse(
       encodeResponse(encodeQuery('shop', 0), {
         cluster: 'shop',
         node: 'x',
@@ -127,27 +127,27 @@ test('a host that responds with thousands of addresses makes a node try only 64 
       }) as Uint8Array,
     )
   }
-  await one.run(800)
-  expect(one.joins).toHaveLength(64)
-  await one.end()
+  await finder.run(800)
+  expect(finder.joins).toHaveLength(64)
+  await finder.end()
 })
 
 test('a node does not read its member list again for each of two thousand members that respond', async () => {
-  const one = node(new Set())
+  const finder = node(new Set())
   for (let port = 1; port <= 2_000; port++)
-    one.others.set(`${port}`, { name: `${port}`, ip: '10.0.0.7', port, isAlive: true })
-  await one.run(50)
-  const viewsBefore = one.state.views
+    finder.others.set(`${port}`, { name: `${port}`, ip: '10.0.0.7', port, isAlive: true })
+  await finder.run(50)
+  const viewsBefore = finder.state.views
   for (let port = 1; port <= 2_000; port++) {
     const at = { ip: '10.0.0.7', port }
-    one.discovery.handleResponse(
+    finder.discovery.handleResponse(
       encodeResponse(encodeQuery('shop', 0), { cluster: 'shop', node: 'x', address: at }) as Uint8Array,
     )
   }
-  expect(one.state.views - viewsBefore).toBe(0)
-  await one.run(800)
-  expect(one.joins).toEqual([])
-  await one.end()
+  expect(finder.state.views - viewsBefore).toBe(0)
+  await finder.run(800)
+  expect(finder.joins).toEqual([])
+  await finder.end()
 })
 
 test('a node without multicast logs this once, keeps trying, and logs when multicast works', async () => {

@@ -49,17 +49,25 @@ const change = (
   state: string | null,
   address = `10.0.0.${server}:80`,
 ): ReceiptChange => ({
-  ...{ pool: 'web', server: `web-${server}`, address, before: null },
+  pool: 'web',
+  server: `web-${server}`,
+  address,
+  before: null,
   after: state === null ? null : { state, weight: 1 },
   reason: `now ${state}`,
 })
 const receipt = (...changes: ReceiptChange[]): JournalEntry => ({ kind: 'receipt', ...bare, changes })
 const bare: Omit<RecordedReceipt, 'changes'> = {
-  ...{ id: 'r1', actor: 'muster', causes: [{ what: 'member-join', member: 'web-1', seenBy: 'lb' }] },
-  ...{ method: 'runtime', reasons: [], commands: ['set server'], tookMs: 3 },
+  id: 'r1',
+  actor: 'muster',
+  causes: [{ what: 'member-join', member: 'web-1', seenBy: 'lb' }],
+  method: 'runtime',
+  reasons: [],
+  commands: ['set server'],
+  tookMs: 3,
 }
 const whats = (page: { records: readonly object[] }) =>
-  page.records.map(one => (one as { what?: string }).what)
+  page.records.map(record => (record as { what?: string }).what)
 const statesAt = async (journal: Journal, ms: number) =>
   (await journal.poolsAt(ms))?.servers.map(({ server, state }) => `${server} ${state}`)
 
@@ -107,7 +115,7 @@ test('a journal that was cut anywhere still has all complete records, and can be
     const { log, sentences } = recordingLog()
     const cut = await openJournal({ directory, maxBytes }, { clock, log })
     const isComplete = at === 0 || bytes[at - 1] === 10
-    expect([at, sentences.some(one => one.includes('incomplete'))]).toEqual([at, !isComplete])
+    expect([at, sentences.some(sentence => sentence.includes('incomplete'))]).toEqual([at, !isComplete])
     cut.append(guard('next'))
     const page = await cut.read({})
     const lines = bytes.subarray(0, at).toString().split('\n').length - 1
@@ -195,8 +203,13 @@ test('the pools of a past time are rebuilt from the snapshot and the receipts af
   expect(await statesAt(journal, start + 2999)).toEqual(['web-1 ready', 'web-2 drain'])
   expect(await statesAt(journal, start + 9999)).toEqual(['web-1 ready'])
   expect((await journal.poolsAt(start + 2500))?.servers[1]).toEqual({
-    ...{ pool: 'web', server: 'web-2', address: '10.0.0.2:80', state: 'drain', weight: 1 },
-    ...{ since: start + 2000, reason: 'now drain' },
+    pool: 'web',
+    server: 'web-2',
+    address: '10.0.0.2:80',
+    state: 'drain',
+    weight: 1,
+    since: start + 2000,
+    reason: 'now drain',
   })
 })
 
@@ -298,7 +311,7 @@ test('a full disk is reported once, loses only the records of that time, and wri
     { kind: 'agent', event: 'gap', missing: 3, reason: 'ENOSPC: no space left on device, write' },
     { kind: 'guard' },
   ])
-  expect(sentences.filter(one => one.includes('cannot be written'))).toHaveLength(1)
+  expect(sentences.filter(sentence => sentence.includes('cannot be written'))).toHaveLength(1)
   expect(await statesAt(journal, clock.wallMs())).toEqual([
     'web-1 ready',
     'web-2 ready',

@@ -112,7 +112,7 @@ export async function replay(
       if (record === undefined) continue
       pending.push(record)
       if (head.at > untilMs) continue
-      for (const one of pending) pools.apply(one)
+      for (const pendingRecord of pending) pools.apply(pendingRecord)
       pending = []
     }
 }

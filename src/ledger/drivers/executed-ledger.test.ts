@@ -84,12 +84,12 @@ test('servers that share a file have the same ledger identity, and servers witho
   const named = async ({ url }: { url: string }) =>
     (await fetch(`${url}/.muster/ledger`)).headers.get('x-muster-ledger')
   try {
-    await using one = await serve({ file })
+    await using server = await serve({ file })
     await using other = await serve({ file })
     await using memory = await serve({})
     await using another = await serve({})
     const { dev, ino, birthtimeNs } = statSync(file, { bigint: true })
-    expect([await named(one), await named(other)]).toEqual(
+    expect([await named(server), await named(other)]).toEqual(
       Array(2).fill(`file ${dev}-${ino}-${birthtimeNs}`),
     )
     expect(await named(memory)).toBe(await named(memory))

@@ -118,7 +118,7 @@ test('the delegate learns that only a retired key could decrypt a message', asyn
   const to = { ip: '127.0.0.1', port: a.boundPort }
   await using stale = await start({ name: 'stale', keyring: new Keyring([old]) })
   await using present = await start({ name: 'present', keyring: new Keyring([fresh]) })
-  for (const one of [stale, present]) one.sendUser(to, Uint8Array.of(3, 1, 2))
+  for (const sender of [stale, present]) sender.sendUser(to, Uint8Array.of(3, 1, 2))
   await both.promise
   expect(new Set(heard)).toEqual(new Set([true, false]))
 })

@@ -142,7 +142,8 @@ export class Memberlist implements AsyncDisposable {
     const ips = this.#unknownKeySenders.recent(this.#deps.clock.nowMs())
     const troubled = this.members().filter(({ state }) => state === 'suspect' || state === 'dead')
     return ips.map(ip => {
-      const isStranger = !this.#unknownKeySenders.wasAsked(ip) && !troubled.some(one => one.ip === ip)
+      const isStranger =
+        !this.#unknownKeySenders.wasAsked(ip) && !troubled.some(member => member.ip === ip)
       return { ip, member: this.#nameAt(ip), isStranger }
     })
   }

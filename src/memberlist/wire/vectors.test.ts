@@ -99,7 +99,7 @@ for (const vector of VECTORS) {
 }
 
 test('lengths that newer releases write as signed integers are written unsigned, which all releases can read', () => {
-  for (const vector of VECTORS.filter(one => SIGNED.includes(one.name))) {
+  for (const vector of VECTORS.filter(vector => SIGNED.includes(vector.name))) {
     const plain = vector.decoded.decompressed_hex ?? vector.hex
     const unsigned = plain.replace(/4c656ed100(..)/, '4c656ecc$1') // …Len, then int16 becomes uint8
     expect(unsigned).not.toBe(plain)
@@ -108,7 +108,7 @@ test('lengths that newer releases write as signed integers are written unsigned,
 })
 
 test('a recorded stream gives the same message when it arrives byte by byte', () => {
-  for (const vector of VECTORS.filter(one => one.transport === 'tcp')) {
+  for (const vector of VECTORS.filter(vector => vector.transport === 'tcp')) {
     expect(readStream(vector, 1), vector.name).toEqual(streamMessage(vector.decoded.message))
   }
 })

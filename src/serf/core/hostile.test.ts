@@ -51,21 +51,28 @@ test('a member still works within its limits after 10,000 broken messages, lists
   const random = seededRandom(9041)
   const corpus = vectors.filter(({ name }) => !name.startsWith('snapshot-')).map(({ bytes }) => bytes)
   const config = {
-    ...{ name: 'self', retransmitMult: 4, gossipIntervalMs: 200, reconnectIntervalMs: 30_000 },
-    ...{ reconnectTimeoutMs: 86_400_000, tombstoneTimeoutMs: 86_400_000, pruneDelayMs: 6000 },
-    ...{ userEventBytesMax: 512, queryBytesMax: 1024, queryResponseBytesMax: 1024 },
+    name: 'self',
+    retransmitMult: 4,
+    gossipIntervalMs: 200,
+    reconnectIntervalMs: 30_000,
+    reconnectTimeoutMs: 86_400_000,
+    tombstoneTimeoutMs: 86_400_000,
+    pruneDelayMs: 6000,
+    userEventBytesMax: 512,
+    queryBytesMax: 1024,
+    queryResponseBytesMax: 1024,
   }
   const core = new SerfCore(config, random, 0)
   const member = (name: string, meta: Uint8Array): Member => ({
-    ...{
-      name,
-      addr: Uint8Array.of(10, 0, 0, 1),
-      ip: '10.0.0.1',
-      port: 7946,
-      meta,
-      vsn: [1, 5, 2, 2, 5, 5],
-    },
-    ...{ incarnation: 1, state: 'alive', stateChangedAtMs: 0 },
+    name,
+    addr: Uint8Array.of(10, 0, 0, 1),
+    ip: '10.0.0.1',
+    port: 7946,
+    meta,
+    vsn: [1, 5, 2, 2, 5, 5],
+    incarnation: 1,
+    state: 'alive',
+    stateChangedAtMs: 0,
   })
   for (const name of ['self', 'alpha', 'bravo'])
     core.memberChanged('join', member(name, encodeTags({})), 0)
@@ -95,12 +102,16 @@ test('the RPC server answers or closes 5,000 broken connections, whether bytes a
   const nothing = async () => {}
   const backend: RpcBackend = {
     coordinate: () => undefined,
-    ...{ members: () => [], tags: () => ({}), stats: () => ({}), onEvent: () => () => {} },
-    ...{ leave: nothing, forceLeave: nothing, userEvent: nothing, setTags: nothing },
-    ...{
-      join: async () => ({ contacted: 0, errors: [] }),
-      query: async () => (async function* () {})(),
-    },
+    members: () => [],
+    tags: () => ({}),
+    stats: () => ({}),
+    onEvent: () => () => {},
+    leave: nothing,
+    forceLeave: nothing,
+    userEvent: nothing,
+    setTags: nothing,
+    join: async () => ({ contacted: 0, errors: [] }),
+    query: async () => (async function* () {})(),
     keys: (operation, key) => keys.send(operation, key),
   }
   const outcomes = { answered: 0, closed: 0 }

@@ -18,9 +18,16 @@ import { encodeTags } from '../tags.ts'
 
 const NONE = new Uint8Array(0)
 const config: SerfCoreConfig = {
-  ...{ name: 'self', retransmitMult: 4, gossipIntervalMs: 200, reconnectIntervalMs: 30_000 },
-  ...{ reconnectTimeoutMs: 86_400_000, tombstoneTimeoutMs: 86_400_000, pruneDelayMs: 6000 },
-  ...{ userEventBytesMax: 512, queryBytesMax: 1024, queryResponseBytesMax: 1024 },
+  name: 'self',
+  retransmitMult: 4,
+  gossipIntervalMs: 200,
+  reconnectIntervalMs: 30_000,
+  reconnectTimeoutMs: 86_400_000,
+  tombstoneTimeoutMs: 86_400_000,
+  pruneDelayMs: 6000,
+  userEventBytesMax: 512,
+  queryBytesMax: 1024,
+  queryResponseBytesMax: 1024,
 }
 
 function member(name: string, last: number, protocolMax: number, role: string): Member {
@@ -53,15 +60,18 @@ function core(
 }
 
 const asked: QueryMessage = {
-  ...{
-    type: 'query',
-    ltime: 5,
-    id: 77,
-    addr: Uint8Array.of(10, 0, 0, 9),
-    port: 7946,
-    sourceNode: 'asker',
-  },
-  ...{ filters: [], flags: 0, relayFactor: 0, timeoutNs: 1e9, name: 'load', payload: NONE },
+  type: 'query',
+  ltime: 5,
+  id: 77,
+  addr: Uint8Array.of(10, 0, 0, 9),
+  port: 7946,
+  sourceNode: 'asker',
+  filters: [],
+  flags: 0,
+  relayFactor: 0,
+  timeoutNs: 1e9,
+  name: 'load',
+  payload: NONE,
 }
 const receive = (c: SerfCore, query: Partial<QueryMessage>, nowMs = 0) =>
   c.receive(encodeSerfMessage({ ...asked, ...query }), nowMs)
@@ -260,7 +270,7 @@ test('a list of keys that is too long is shortened, and says how many keys it sh
 test('queries for a single node share one Lamport time and are not gossiped', () => {
   const c = core(['a'])
   const all = ['_serf_install-key', '_serf_use-key'].map(name => ({ name, payload: NONE }))
-  const sent = () => c.queries.encodeDirect(all).map(one => decodeSerfMessage(one) as QueryMessage)
+  const sent = () => c.queries.encodeDirect(all).map(bytes => decodeSerfMessage(bytes) as QueryMessage)
   const [first, second] = [sent(), sent()]
   expect(first.map(({ flags }) => flags)).toEqual([QueryFlag.noBroadcast, QueryFlag.noBroadcast])
   expect(new Set(first.map(({ id }) => id)).size).toBe(2)

@@ -71,7 +71,9 @@ test('a list counts the members for each key, and a message beside a success is 
 
 test('malformed answers count as failures, with the wording of Serf, and acknowledgements do not count', async () => {
   const none = (from: string, ...bytes: number[]): QueryAnswer => ({
-    ...{ kind: 'response', from, payload: Uint8Array.from(bytes) },
+    kind: 'response',
+    from,
+    payload: Uint8Array.from(bytes),
   })
   const ack: QueryAnswer = { kind: 'ack', from: 'd', payload: new Uint8Array(0) }
   const answers = await cluster(3, [

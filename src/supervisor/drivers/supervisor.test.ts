@@ -174,7 +174,9 @@ const sleeper = makeServiceSpec('web', ['sleep', '60'], { restart: restarts(10) 
 /** Serves a port of this machine, and is ready when that is open. */
 const listener = (name: string, port: number): ServiceSpec => ({
   ...sleeper,
-  ...{ name, pool: 'web', port },
+  name,
+  pool: 'web',
+  port,
   command: [
     'node',
     '-e',

@@ -242,7 +242,9 @@ export class Supervisor implements AsyncDisposable {
     | undefined {
     const waiting = this.#steps('configuration').filter(step => step.kind === 'wait-for-ready')
     const unready = new Set(waiting.flatMap(step => step.unready))
-    const failed = this.services().filter(one => unready.has(one.name) && one.failure !== undefined)
+    const failed = this.services().filter(
+      service => unready.has(service.name) && service.failure !== undefined,
+    )
     return failed.length === 0
       ? undefined
       : { outdated: waiting.map(({ key }) => serviceOf(key)), failed }
@@ -516,7 +518,7 @@ export class Supervisor implements AsyncDisposable {
   async #addWanted(outdated: Service): Promise<void> {
     const { owner, spec } = outdated
     const { name } = spec
-    const wanted = this.#wanted.get(owner)?.find(one => one.name === name)
+    const wanted = this.#wanted.get(owner)?.find(candidate => candidate.name === name)
     const hasSuccessor = this.#named(name).some(service => service !== outdated)
     if (wanted === undefined || hasSuccessor) return
     const key = this.#services.has(name) ? `${name}.2` : name

@@ -22,7 +22,7 @@ function agent(port: number) {
   })
   onTestFinished(() => sockets.close())
   const hears = async (ports: number[]) => {
-    while (!ports.every(one => found.has(one))) await new Promise<void>(done => waiting.push(done))
+    while (!ports.every(port => found.has(port))) await new Promise<void>(done => waiting.push(done))
   }
   const ask = () => sockets.sendQuery(encodeQuery(`test-${process.pid}`, 1))
   return { sockets, ask, hears }

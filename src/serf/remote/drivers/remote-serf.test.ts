@@ -29,13 +29,12 @@ async function agent(port = 0, status: MemberStatus = 'alive') {
   const listeners = new Set<(event: SerfEvent) => void>()
   const done = async () => {}
   const backend: RpcBackend = {
-    ...{
-      members: () => [member('self', 'alive', tags), ...others],
-      tags: () => tags,
-      leave: done,
-      forceLeave: done,
-    },
-    ...{ join: async () => ({ contacted: 0, errors: [] }), coordinate: () => undefined },
+    members: () => [member('self', 'alive', tags), ...others],
+    tags: () => tags,
+    leave: done,
+    forceLeave: done,
+    join: async () => ({ contacted: 0, errors: [] }),
+    coordinate: () => undefined,
     stats: () => ({ agent: { name: 'self' }, serf: {} }),
     setTags: async next => void (tags = next),
     userEvent: async (name, payload, coalesce) =>

@@ -214,7 +214,12 @@ test('our client works with our agent: members, tags, joins, streams and queries
   expect((await events.next()).value).toMatchObject({ kind: 'user', name: 'deploy', ltime: 3 })
   let answered = ''
   const query: QueryEvent = {
-    ...{ kind: 'query', name: 'q', payload: new Uint8Array(0), ltime: 9, id: 1, sourceNode: 'x' },
+    kind: 'query',
+    name: 'q',
+    payload: new Uint8Array(0),
+    ltime: 9,
+    id: 1,
+    sourceNode: 'x',
     deadlineMs: systemClock.nowMs() + 60_000,
     respond: async payload => void (answered = Buffer.from(payload).toString()),
   }

@@ -118,7 +118,8 @@ test('an agent without a log answers a monitor, and the connection stays open', 
   const next = reader(socket)
   socket.write(
     Buffer.concat([
-      ...[request('handshake', 1, { Version: 1 }), request('monitor', 2, { LogLevel: 'info' })],
+      request('handshake', 1, { Version: 1 }),
+      request('monitor', 2, { LogLevel: 'info' }),
       request('get-coordinate', 3, { Node: 'x' }),
     ]),
   )
@@ -158,7 +159,7 @@ test('the server accepts 256 of a thousand connections, closes the others and lo
   const { logged, dial } = await served({ members: () => [] })
   const sockets = await Promise.all(Array.from({ length: 1000 }, () => dial()))
   const outcomes = await Promise.all(sockets.map(socket => answerTo(socket, handshake)))
-  expect(outcomes.filter(one => one === 'closed')).toHaveLength(744)
+  expect(outcomes.filter(outcome => outcome === 'closed')).toHaveLength(744)
   expect(logged.map(({ sentence }) => sentence)).toEqual([
     'refused an RPC client: too many connections',
   ])

@@ -36,7 +36,9 @@ test('a port of the container can have several ports of the host', () => {
 
 /** The ports of the host for port 80. */
 function portsOf(...all: string[]): object {
-  const bindings = all.map(one => one.split(':')).map(([HostIp, HostPort]) => ({ HostIp, HostPort }))
+  const bindings = all
+    .map(binding => binding.split(':'))
+    .map(([HostIp, HostPort]) => ({ HostIp, HostPort }))
   return { HostConfig: { PortBindings: { '80/tcp': bindings } } }
 }
 

@@ -67,17 +67,17 @@ interface PublishedPort {
 }
 
 function publishedPorts({ ports = [], pool, port, containerPort, ip }: ServiceSpec): PublishedPort[] {
-  const published = ports.map(one => {
+  const published = ports.map(port => {
     return {
-      inside: `${one.inside}/${one.protocol}`,
-      ip: one.ip ?? '',
-      port: String(one.outside ?? ''),
+      inside: `${port.inside}/${port.protocol}`,
+      ip: port.ip ?? '',
+      port: String(port.outside ?? ''),
     }
   })
   if (pool === undefined || port === undefined) return published
   const forBalancers = { inside: `${containerPort}/tcp`, ip, port: String(port) }
   const others = published.filter(
-    one => one.inside !== forBalancers.inside || !['', forBalancers.port].includes(one.port),
+    port => port.inside !== forBalancers.inside || !['', forBalancers.port].includes(port.port),
   )
   return [...others, forBalancers]
 }

@@ -55,7 +55,9 @@ export function commandFor(spec: ServiceSpec): Command {
   const [file, ...args] = [
     ...commandAs(account, { noNewPrivileges: spec.no_new_privileges ?? true }),
     ...(cwd === undefined ? [] : [...IN_DIRECTORY, cwd]),
-    ...[systemProgram('env'), '-S', unpack],
+    systemProgram('env'),
+    '-S',
+    unpack,
     ...(argv[0].includes('=') ? AS_PROGRAM : []),
     ...argv,
   ]
