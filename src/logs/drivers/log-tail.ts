@@ -284,6 +284,7 @@ export class LogTail {
     const bytes = freeBytes < stepBytes / 8 ? wantedBytes : Math.min(wantedBytes, freeBytes)
     this.#fallocate('--keep-size', begin, bytes, hasSucceeded => {
       this.#reservedEnd = hasSucceeded ? begin + bytes : Math.max(begin, 1)
+      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // the reserved blocks count, too
       if (hasSucceeded) return
       const isFull = this.#freeBytes() < 2 * wantedBytes
       const oldest = Math.max(this.#holeBytes, wholeBlocks(this.#times.begin))
