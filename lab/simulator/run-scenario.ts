@@ -1,5 +1,5 @@
 import { shuffle } from '../../src/base/index.ts'
-import type { Report, Sample } from './report.ts'
+import type { Report } from './report.ts'
 import { SimulatedRing } from './simulated-ring.ts'
 import type { Partition, Scenario, SlowMembers, Who } from './scenario.ts'
 import { timingOf } from './scenario.ts'
@@ -17,20 +17,16 @@ const MEMBERS_MIN = 3
 
 /**
  * Runs a scenario with a seed, and returns the measurements.
- * @param onProgress called with each sample, and with the finished share of the run, 0 to 1
+ * @param onStep called after each sample
  */
-export function runScenario(
-  scenario: Scenario,
-  seed: number,
-  onProgress?: (share: number, sample: Sample) => void,
-): Report {
+export function runScenario(scenario: Scenario, seed: number, onStep?: () => void): Report {
   const run = new Run(scenario, seed)
   const { durationMs } = scenario
   const sampleEveryMs = Math.max(1000, Math.ceil(durationMs / SAMPLES / 1000) * 1000)
   for (let atMs = 0; atMs < durationMs; atMs += sampleEveryMs) {
     run.ring.clock.advance(Math.min(sampleEveryMs, durationMs - atMs))
-    const sample = run.witness.sample()
-    onProgress?.(Math.min(1, (atMs + sampleEveryMs) / durationMs), sample)
+    run.witness.sample()
+    onStep?.()
   }
   return run.witness.report(seed)
 }

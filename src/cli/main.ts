@@ -18,11 +18,7 @@ async function main(): Promise<void> {
     const exitCode = await runSerf(serfArgs, processConsole())
     process.exit(exitCode) // open handles could keep the process alive
   }
-  const args = withTwoDashes(process.argv.slice(2))
-  if (args[0] !== 'sim') return await runMuster(args)
-  process.exitCode = await (await import('../../lab/simulator/command/command.ts')).runSim(
-    args.slice(1),
-  )
+  await runMuster(withTwoDashes(process.argv.slice(2)))
 }
 
 try {

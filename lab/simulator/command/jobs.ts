@@ -3,7 +3,6 @@ import {
   type Report,
   runScale,
   runScenario,
-  type Sample,
   type ScaleResult,
   type ScaleRun,
   type Scenario,
@@ -17,27 +16,21 @@ export type Job =
   | { readonly kind: 'scenario'; readonly scenario: Scenario; readonly seed: number }
   | { readonly kind: 'scale'; readonly run: ScaleRun }
 
+/** The result of each kind of job. */
 export interface Results {
   swarm: Outcome
   scenario: Report
   scale: ScaleResult
 }
 
-export type Kind = Job['kind']
-
-/** The progress of a cluster: the finished share, 0 to 1, and its last sample. */
-export interface Step {
-  readonly share: number
-  readonly sample?: Sample
-}
-
-export function perform(job: Job, onStep: (step: Step) => void): Results[Kind] {
+/** Simulates one ring. @param onStep is called many times meanwhile */
+export function perform(job: Job, onStep: () => void): Results[Job['kind']] {
   switch (job.kind) {
     case 'swarm':
-      return swarm(job.ring, () => onStep({ share: 0 }))
+      return swarm(job.ring, onStep)
     case 'scenario':
-      return runScenario(job.scenario, job.seed, (share, sample) => onStep({ share, sample }))
+      return runScenario(job.scenario, job.seed, onStep)
     case 'scale':
-      return runScale(job.run, share => onStep({ share }))
+      return runScale(job.run, onStep)
   }
 }

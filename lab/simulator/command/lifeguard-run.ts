@@ -1,10 +1,12 @@
+import { writeFileSync } from 'node:fs'
+import { formatOf, print, printJson } from '../../../src/cli/output/output.ts'
 import { CONFIGURATIONS, intervalScenario, type Report, thresholdScenario } from '../index.ts'
 import type { Job } from './jobs.ts'
 import type { Cell, CellResult } from './lifeguard-cell.ts'
 import { lifeguardPlots, lifeguardText } from './lifeguard-text.ts'
 import type { StudyOptions } from './options.ts'
+import { plotSvg } from './plot-svg.ts'
 import { runJobs } from './run-jobs.ts'
-import { checkPlace, columns, show } from './show.ts'
 
 interface Grid {
   readonly slow: readonly number[]
@@ -34,19 +36,15 @@ const FULL_GRID: Grid = {
 
 type CellJob = Extract<Job, { kind: 'scenario' }> & { readonly cell: Cell }
 
-/** @returns the exit code */
-export async function runLifeguardStudy(options: StudyOptions): Promise<number> {
-  checkPlace(options)
-  const jobs = jobsOf(options.full ? FULL_GRID : USUAL_GRID, options.seeds)
-  const { results, exitCode } = await runJobs(jobs, options.jobs)
+/** Repeats the experiments of the Lifeguard paper. */
+export async function runLifeguardStudy(options: StudyOptions): Promise<void> {
+  const jobs = jobsOf(options.full === true ? FULL_GRID : USUAL_GRID, options.seeds)
+  const results = await runJobs(jobs, options.jobs)
   const cells = results.map(({ job, result }) => outcomeOf(job.cell, result))
-  if (cells.length === 0) return exitCode
-  show(options, {
-    text: () => lifeguardText(cells, options.seeds, columns()),
-    json: { study: 'lifeguard', seeds: options.seeds, cells },
-    plots: lifeguardPlots(cells),
-  })
-  return exitCode
+  if (cells.length === 0) return
+  if (options.plot !== undefined) writeFileSync(options.plot, plotSvg(lifeguardPlots(cells)))
+  if (formatOf(options) === 'json') printJson({ study: 'lifeguard', seeds: options.seeds, cells })
+  else print(lifeguardText(cells, options.seeds))
 }
 
 /**

@@ -2,18 +2,13 @@ import { CONFIGURATIONS, percentile, sum } from '../index.ts'
 import { formatTable } from '../../../src/cli/output/table.ts'
 import type { CellResult } from './lifeguard-cell.ts'
 import { type Plot, shortest } from './plot.ts'
-import { plotText } from './plot-text.ts'
 import { seedsText, shown } from './scenario-text.ts'
 import { meanCost } from './summary.ts'
 
 const NAMES = CONFIGURATIONS.map(({ name }) => name)
 
-/** The study as text: the tables of the paper, for the cells that were run, and plots. */
-export function lifeguardText(
-  cells: readonly CellResult[],
-  seeds: readonly number[],
-  width: number,
-): string {
+/** The study as text: the tables of the paper, for the cells that were run. */
+export function lifeguardText(cells: readonly CellResult[], seeds: readonly number[]): string {
   const rings = `${cells.length} rings of 128 members, ${seedsText(seeds)}`
   const parts = [`Lifeguard's experiments (arXiv 1707.00788): ${rings}`]
   const interval = cells.filter(({ experiment }) => experiment === 'interval')
@@ -28,7 +23,7 @@ export function lifeguardText(
     parts.push(
       `Slow once: until the slow are declared dead by healthy members\n\n${latencies(threshold)}`,
     )
-  return [...parts, ...lifeguardPlots(cells).map(plot => plotText(plot, width))].join('\n\n')
+  return parts.join('\n\n')
 }
 
 /** The table of false positives and traffic. */
@@ -83,6 +78,7 @@ function latencyRows(cells: readonly CellResult[]): string[][] {
   return [head, ...rows]
 }
 
+/** Returns the plots of docs/simulation/lifeguard.svg. */
 export function lifeguardPlots(cells: readonly CellResult[]): Plot[] {
   const interval = cells.filter(({ experiment }) => experiment === 'interval')
   if (interval.length === 0) return []

@@ -1,82 +1,82 @@
 import { expect, test } from 'vitest'
-import { UsageError } from '../../../src/cli/output/usage-error.ts'
-import { readCommand, replayOf } from './options.ts'
+import { replayOf, simProgram } from './options.ts'
 
-test('without flags a few clusters of 100 run on every core', () => {
-  expect(readCommand([])).toMatchObject({
-    kind: 'swarm',
-    members: 100,
-    seeds: 5,
-    seed: undefined,
-    from: undefined,
+/** Returns the kind of run that `args` ask for, with its options. Simulates nothing. */
+async function read(...args: string[]): Promise<object | undefined> {
+  let found: object | undefined
+  const note = (kind: string) => async (options: object) => void (found = { kind, ...options })
+  const sim = simProgram({
+    random: note('random'),
+    scenario: note('scenario'),
+    lifeguard: note('lifeguard'),
+    scale: note('scale'),
   })
+  for (const command of [sim, ...sim.commands])
+    command.configureOutput({ writeOut() {}, writeErr() {} })
+  await sim.parseAsync(args, { from: 'user' })
+  return found
+}
+
+test('without arguments, the simulator runs random tests of 100 members', async () => {
+  expect(await read()).toMatchObject({ kind: 'random', members: 100 })
 })
 
-test('small clusters have Serf above memberlist, large ones memberlist alone, unless told otherwise', () => {
-  expect(readCommand(['--members=100'])).toMatchObject({ core: 'serf' })
-  expect(readCommand(['--members=1000'])).toMatchObject({ core: 'memberlist' })
-  expect(readCommand(['--members=1000', '--core=serf'])).toMatchObject({ core: 'serf' })
+test('small rings have Serf above memberlist, large ones memberlist alone, unless told otherwise', async () => {
+  expect(await read('--members=100')).toMatchObject({ core: 'serf' })
+  expect(await read('--members=1000')).toMatchObject({ core: 'memberlist' })
+  expect(await read('--members=1000', '--core=serf')).toMatchObject({ core: 'serf' })
 })
 
-test('the command that replays a cluster names only what is not the usual, and is understood', () => {
+test('the command that replays a ring names only what is not the usual, and is understood', async () => {
   expect(replayOf({ members: 100, core: 'serf', seed: 9041 })).toBe('npm run sim -- --seed=9041')
   const ring = { members: 1000, core: 'serf', seed: 9041 } as const
   const [, args = ''] = replayOf(ring).split(' -- ')
-  expect(readCommand(args.split(' '))).toMatchObject(ring)
+  expect(await read(...args.split(' '))).toMatchObject(ring)
 })
 
-test('a file, or an option that only scenarios have, is a scenario; what it says is read with the file', () => {
+test('the options of a scenario are passed on as keys of its file', async () => {
   expect(
-    readCommand(['storm.yaml', '--members', '9', '--slow=members=2,for=1s', '-o', 'svg']),
+    await read('scenario', 'storm.yaml', '--members', '9', '--partition=for=1s', '-o', 'json'),
   ).toMatchObject({
-    kind: 'scenario',
     file: 'storm.yaml',
-    flags: { members: ['9'], slow: ['members=2,for=1s'] },
-    output: 'svg',
+    flags: { members: ['9'], partitions: ['for=1s'] },
+    output: 'json',
   })
-  expect(readCommand(['--loss', '0.1', '--seed=7'])).toMatchObject({
-    kind: 'scenario',
+  expect(await read('scenario', '--loss', '0.1', '--seed=7')).toMatchObject({
     file: undefined,
     flags: { loss: ['0.1'], from: ['7'], seeds: ['1'] },
   })
 })
 
-test('the studies take sizes and seeds', () => {
-  expect(readCommand(['scale', '--members', '10,100', '--seeds=2', '--from=5'])).toMatchObject({
-    kind: 'study',
-    study: 'scale',
+test('the studies take sizes and seeds', async () => {
+  expect(await read('scale', '--members', '10,100', '--seeds=2', '--from=5')).toMatchObject({
+    kind: 'scale',
     members: [10, 100],
     seeds: [5, 6],
   })
-  expect(readCommand(['lifeguard', '--full'])).toMatchObject({ study: 'lifeguard', full: true })
+  expect(await read('lifeguard', '--full')).toMatchObject({ kind: 'lifeguard', full: true })
 })
 
 test.each([
-  [['--members=1']],
-  [['--members=1e3']],
-  [['--seeds=0']],
-  [['--seed=-1']],
-  [['--jobs=']],
-  [['--core=raft']],
-  [['--job=2']],
-  [['a.yaml', 'stray']],
-  [['-o', 'json']],
-  [['a.yaml', '-o', 'pdf']],
-  [['a.yaml', '--full']],
-  [['scale', '--full']],
-  [['scale', '--loss=0.1']],
-  [['lifeguard', '--members=10']],
-])('%s is refused before anything starts', args => {
-  expect(() => readCommand(args)).toThrow(UsageError)
+  ['--members=1', 'not a whole number'],
+  ['--members=1e3', 'not a whole number'],
+  ['--seeds=0', 'not a whole number'],
+  ['--seed=-1', 'not a whole number'],
+  ['--jobs=', 'not a whole number'],
+  ['--core=raft', 'none of serf, memberlist'],
+  ['--job=2', 'unknown option'],
+  ['--full', 'unknown option'],
+  ['scenario a.yaml stray', 'too many arguments'],
+  ['scenario a.yaml -o pdf', 'not a format'],
+  ['scenario a.yaml --full', 'unknown option'],
+  ['scale --full', 'unknown option'],
+  ['scale --loss=0.1', 'unknown option'],
+  ['scale --plot /nowhere/a.svg', 'cannot be written'],
+  ['lifeguard --members=10', 'unknown option'],
+])('"%s" is refused before anything starts', async (line, error) => {
+  await expect(read(...line.split(' '))).rejects.toThrow(error)
 })
 
-test('who wants a form for the swarm is told how to get a scenario', () => {
-  expect(() => readCommand(['--members=9', '-o', 'json'])).toThrow(
-    /is only for scenarios and studies: give a file, or an option such as --duration 2m/,
-  )
-  expect(() => readCommand(['--members=9', '--full'])).toThrow('--full is for muster sim lifeguard')
-})
-
-test('help is not a run', () => {
-  expect(readCommand(['--help', '--members', '1000'])).toEqual({ kind: 'help' })
+test('the help starts no run', async () => {
+  await expect(read('--help', '--members', '1000')).rejects.toMatchObject({ exitCode: 0 })
 })

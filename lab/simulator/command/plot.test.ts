@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Plot } from './plot.ts'
 import { plotSvg } from './plot-svg.ts'
-import { plotText } from './plot-text.ts'
 
 const plot: Plot = {
   title: 'False positives',
@@ -26,24 +25,7 @@ const plot: Plot = {
   ],
 }
 
-test('a plot on a terminal: signs on a grid, marks at its edges, a legend', () => {
-  expect(`\n${plotText(plot, 46, 7)}\n`).toBe(`
-False positives (so far)
-100 ┤                                      ●●●
-    │                               ●●●●●●●
-    │                        ●●●●●●●
- 10 ┤                 ●●●●●●●
-    │           ●●●●●●
-  1 ┤    ●●●●●●●            ▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲
-  0 ┤●●●●▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲▲
-    └─────────────────────────────────────────
-     0         5        10        15        20
-     seconds
-● SWIM   ▲ Lifeguard <all>
-`)
-})
-
-test('the same as SVG: self-contained, for light and dark pages, nothing unescaped', () => {
+test('a plot is an SVG that needs no other file, fits light and dark pages, and escapes its texts', () => {
   const svg = plotSvg([plot, plot])
   expect(svg).toMatchSnapshot()
   expect(svg).toContain('prefers-color-scheme:dark')
@@ -58,6 +40,5 @@ test('nothing to show is an empty picture, no error', () => {
     y: { label: 'n' },
     series: [{ name: 'a', points: [] }],
   }
-  expect(plotText(empty)).toContain('Nothing (n)')
   expect(plotSvg([empty])).toContain('</svg>')
 })

@@ -1,8 +1,10 @@
+import { writeFileSync } from 'node:fs'
+import { formatOf, print, printJson } from '../../../src/cli/output/output.ts'
 import type { ScaleRun } from '../index.ts'
 import type { StudyOptions } from './options.ts'
+import { plotSvg } from './plot-svg.ts'
 import { runJobs } from './run-jobs.ts'
 import { scalePlots, scaleText } from './scale-text.ts'
-import { checkPlace, columns, show } from './show.ts'
 
 const SIZES = [10, 100, 1000] as const
 /**
@@ -11,22 +13,19 @@ const SIZES = [10, 100, 1000] as const
  */
 const SERF_MEMBERS_MAX = 1000
 
-/** @returns the exit code */
-export async function runScaleStudy(options: StudyOptions): Promise<number> {
-  checkPlace(options)
+/** Measures how long news takes in rings of several sizes. */
+export async function runScaleStudy(options: StudyOptions): Promise<void> {
   const sizes = options.members ?? SIZES
   const runs = sizes.flatMap(members => options.seeds.flatMap(seed => runsOf(members, seed)))
   const largestFirst = runs.toSorted((a, b) => b.members - a.members) // the largest clusters take longest
   const jobs = largestFirst.map(run => ({ kind: 'scale', run }) as const)
-  const { results, exitCode } = await runJobs(jobs, options.jobs)
+  const results = await runJobs(jobs, options.jobs)
   const outcomes = results.map(({ result }) => result)
-  if (outcomes.length === 0) return exitCode
-  show(options, {
-    text: () => scaleText(outcomes, options.seeds, columns()),
-    json: { study: 'scale', seeds: options.seeds, results: outcomes },
-    plots: scalePlots(outcomes),
-  })
-  return exitCode
+  if (outcomes.length === 0) return
+  if (options.plot !== undefined) writeFileSync(options.plot, plotSvg(scalePlots(outcomes)))
+  if (formatOf(options) === 'json')
+    printJson({ study: 'scale', seeds: options.seeds, results: outcomes })
+  else print(scaleText(outcomes, options.seeds))
 }
 
 function runsOf(members: number, seed: number): ScaleRun[] {

@@ -1,7 +1,6 @@
 import { expectedMs, percentile, type ScaleResult, type SpreadKind } from '../index.ts'
 import { formatTable } from '../../../src/cli/output/table.ts'
 import { type Plot, shortest } from './plot.ts'
-import { plotText } from './plot-text.ts'
 import { seedsText, shown } from './scenario-text.ts'
 import { meanCost } from './summary.ts'
 
@@ -11,17 +10,12 @@ const NAMES: Readonly<Partial<Record<SpreadKind, string>>> = { event: 'user even
 /**
  * The study as text: how long news takes, compared with the theory, and the traffic of a member.
  */
-export function scaleText(
-  results: readonly ScaleResult[],
-  seeds: readonly number[],
-  width: number,
-): string {
+export function scaleText(results: readonly ScaleResult[], seeds: readonly number[]): string {
   return [
     `Until everybody knows, from the moment it happens: median of ${seedsText(seeds)}`,
     formatTable(scaleRows(results)),
     'What a member sends while nothing happens',
     formatTable(costRows(results)),
-    ...scalePlots(results).map(plot => plotText(plot, width)),
   ].join('\n\n')
 }
 
@@ -43,6 +37,7 @@ function costRows(results: readonly ScaleResult[]): string[][] {
   return [head, ...rows]
 }
 
+/** Returns the plots of docs/simulation/scale.svg. */
 export function scalePlots(results: readonly ScaleResult[]): Plot[] {
   const sizes = sizesOf(results)
   const x = { label: 'members, logarithmic', scale: 'log', marks: sizes, min: sizes[0] ?? 1 } as const

@@ -1,50 +1,31 @@
 import { closeSync, openSync, readSync } from 'node:fs'
 import { messageOf } from '../../../src/base/index.ts'
+import { formatOf, print, printJson } from '../../../src/cli/output/output.ts'
 import { UsageError } from '../../../src/cli/output/usage-error.ts'
-import type { Command } from './options.ts'
+import type { ScenarioOptions } from './options.ts'
 import { runJobs } from './run-jobs.ts'
-import { plotsOf, scenarioText } from './scenario-text.ts'
+import { scenarioText } from './scenario-text.ts'
 import { readScenario, type ScenarioText } from './scenario-source.ts'
-import { checkPlace, columns, show } from './show.ts'
 import { summaryOf } from './summary.ts'
 
-/** @returns the exit code */
-export async function runScenarioCommand(
-  command: Extract<Command, { kind: 'scenario' }>,
-): Promise<number> {
-  const file = command.file === undefined ? undefined : fileOf(command.file)
-  const { scenario, seeds } = readScenario(file, command.flags)
-  checkPlace(command)
+/** Runs a scenario once for each seed, and prints the summary. */
+export async function runScenarioCommand(options: ScenarioOptions): Promise<void> {
+  const file = options.file === undefined ? undefined : fileOf(options.file)
+  const { scenario, seeds } = readScenario(file, options.flags)
   const jobs = seeds.map(seed => ({ kind: 'scenario', scenario, seed }) as const)
-  const { results, exitCode } = await runJobs(jobs, command.jobs)
-  if (results.length === 0) return exitCode
-  const runs = results.map(({ result }) => result)
+  const runs = (await runJobs(jobs, options.jobs)).map(({ result }) => result)
+  if (runs.length === 0) return
   const summary = summaryOf(runs)
-  show(command, {
-    text: () =>
-      scenarioText(
-        scenario,
-        runs.map(({ seed }) => seed),
-        summary,
-        columns(),
-      ),
-    json: { scenario, seeds: runs.map(({ seed }) => seed), summary, runs },
-    plots: plotsOf(summary),
-  })
-  return exitCode
+  const finishedSeeds = runs.map(({ seed }) => seed)
+  if (formatOf(options) === 'json') printJson({ scenario, seeds: finishedSeeds, summary, runs })
+  else print(scenarioText(scenario, finishedSeeds, summary))
 }
 
 function fileOf(name: string): ScenarioText {
   try {
     return { name, text: textOf(name) }
   } catch (cause) {
-    const studies = 'the studies are called lifeguard and scale'
-    throw new UsageError(
-      `${name} is not a scenario that can be read (${messageOf(cause)}); ${studies}`,
-      {
-        cause,
-      },
-    )
+    throw new UsageError(`${name} is not a scenario that can be read (${messageOf(cause)})`, { cause })
   }
 }
 

@@ -1,5 +1,5 @@
 # Autoscaling on a lossy network: every minute ten join, eight leave, two crash, and two user events are sent.
-#   muster sim lab/simulator/scenarios/churn.yaml
+#   npm run sim -- scenario lab/simulator/scenarios/churn.yaml
 members: 100
 core: serf
 duration: 5m

@@ -1,4 +1,4 @@
 # A hundred members join one another on a LAN and are left alone: how fast they agree, and what being a member costs.
-#   muster sim lab/simulator/scenarios/healthy.yaml
+#   npm run sim -- scenario lab/simulator/scenarios/healthy.yaml
 members: 100
 duration: 2m

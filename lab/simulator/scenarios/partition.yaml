@@ -1,6 +1,6 @@
 # Thirty of a hundred are cut off for a minute, so that each side takes the other for dead; later ten hear the others but are
 # not heard. How long until all agree again?
-#   muster sim lab/simulator/scenarios/partition.yaml
+#   npm run sim -- scenario lab/simulator/scenarios/partition.yaml
 members: 100
 formed: true
 duration: 6m

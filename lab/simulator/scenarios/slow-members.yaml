@@ -1,6 +1,6 @@
 # Eight of 128 are slow again and again, as processes starved of CPU are. Compare with plain SWIM:
-#   muster sim lab/simulator/scenarios/slow-members.yaml
-#   muster sim lab/simulator/scenarios/slow-members.yaml --lifeguard none
+#   npm run sim -- scenario lab/simulator/scenarios/slow-members.yaml
+#   npm run sim -- scenario lab/simulator/scenarios/slow-members.yaml --lifeguard none
 members: 128
 formed: true
 duration: 3m

@@ -30,11 +30,9 @@ const STEP_MS = 200
 /**
  * Measures the traffic of a formed cluster while nothing happens, and how long news takes to reach
  * all members.
+ * @param onStep called before each change of the ring
  */
-export function runScale(
-  { members, core, seed }: ScaleRun,
-  onProgress?: (share: number) => void,
-): ScaleResult {
+export function runScale({ members, core, seed }: ScaleRun, onStep?: () => void): ScaleResult {
   const ring = new SimulatedRing({ members, seed, serf: core === 'serf', formed: true })
   const witness = new Witness(ring, true)
   ring.clock.advance(CALM_MS)
@@ -42,8 +40,8 @@ export function runScale(
   ring.clock.advance(IDLE_MS)
   const idle = witness.sample()
   const acts = core === 'serf' ? [event] : [join, leave, crash]
-  for (const [i, act] of acts.entries()) {
-    onProgress?.((i + 1) / (acts.length + 1))
+  for (const act of acts) {
+    onStep?.()
     const { kind, subject } = act(ring, witness)
     ring.runUntil(() => !witness.news.isOpen(kind, subject), SPREAD_MS_MAX, STEP_MS)
     ring.clock.advance(CALM_MS)

@@ -1,46 +1,35 @@
 import { type ChildProcess, fork } from 'node:child_process'
-import type { Job, Results, Step } from './jobs.ts'
-import { WORKER_FLAG } from './worker-flag.ts'
-import type { Told } from './worker.ts'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import type { Job, Results } from './jobs.ts'
 
 /**
  * Most objects of a cluster live long. With a larger young generation, V8 copies fewer of them
  * twice, which saves a tenth of the time. A cluster of thousands of members also needs a larger
  * heap than the default.
  */
-const EXEC_ARGV = ['--max-semi-space-size=128', '--max-old-space-size=16384']
+const HEAP_OPTIONS = ['--max-semi-space-size=128', '--max-old-space-size=16384']
+const EXEC_ARGV = ['--import', createRequire(import.meta.url).resolve('tsx'), ...HEAP_OPTIONS]
 
 /**
- * The program that each process runs: the same as this process, from the sources or from the
- * bundle.
+ * Called when a job has ended, in any order. If its process failed, `result` is undefined, and
+ * `why` says why.
  */
-export interface Program {
-  readonly path: string
-  readonly execArgv: readonly string[]
-}
-
-const thisProgram = (): Program => ({ path: process.argv[1] ?? '', execArgv: process.execArgv })
-
-export interface Heard<J extends Job> {
-  /**
-   * Called when a job has ended, in any order. If its process failed, `result` is undefined, and
-   * `why` says why.
-   */
-  done(job: J, result: Results[J['kind']] | undefined, why: string): void
-  step?(job: J, step: Step): void
-}
+export type OnDone<J extends Job> = (
+  job: J,
+  result: Results[J['kind']] | undefined,
+  why: string,
+) => void
 
 /** Runs clusters in several processes. Each process runs one cluster at a time. */
-export class Pool<J extends Job> {
+export class ProcessPool<J extends Job> {
   readonly #children = new Set<ChildProcess>()
   readonly #jobs: J[]
-  readonly #heard: Heard<J>
-  readonly #program: Program
+  readonly #onDone: OnDone<J>
 
-  constructor(jobs: readonly J[], heard: Heard<J>, program: Program = thisProgram()) {
+  constructor(jobs: readonly J[], onDone: OnDone<J>) {
     this.#jobs = [...jobs]
-    this.#heard = heard
-    this.#program = program
+    this.#onDone = onDone
   }
 
   /** Resolves when all jobs have ended. */
@@ -63,8 +52,7 @@ export class Pool<J extends Job> {
 
   #workUntilItEnds(): Promise<void> {
     return new Promise(resolve => {
-      const { path, execArgv } = this.#program
-      const child = fork(path, ['sim', WORKER_FLAG], { execArgv: [...execArgv, ...EXEC_ARGV] })
+      const child = fork(join(import.meta.dirname, 'worker.ts'), { execArgv: EXEC_ARGV })
       let job: J | undefined
       this.#children.add(child)
       const next = () => {
@@ -74,15 +62,13 @@ export class Pool<J extends Job> {
       }
       const ended = (why: string) => {
         this.#children.delete(child)
-        if (job !== undefined) this.#heard.done(job, undefined, why)
+        if (job !== undefined) this.#onDone(job, undefined, why)
         job = undefined
         resolve()
       }
-      child.on('message', message => {
-        const reply = message as Told
+      child.on('message', result => {
         if (job === undefined) return
-        if ('step' in reply) return this.#heard.step?.(job, reply.step)
-        this.#heard.done(job, reply.result as Results[J['kind']], '')
+        this.#onDone(job, result as Results[J['kind']], '')
         next()
       })
       child.on('error', error => ended(error.message))

@@ -1,0 +1,22 @@
+/** `npm run sim`: runs rings of the real protocol code in virtual time (docs/simulation.md). */
+import { CommanderError } from 'commander'
+import { EXIT, fail } from '../../../src/cli/output/exit.ts'
+import { runLifeguardStudy } from './lifeguard-run.ts'
+import { simProgram } from './options.ts'
+import { runScaleStudy } from './scale-run.ts'
+import { runScenarioCommand } from './scenario-run.ts'
+import { runSwarm } from './swarm-run.ts'
+
+const runs = {
+  random: runSwarm,
+  scenario: runScenarioCommand,
+  lifeguard: runLifeguardStudy,
+  scale: runScaleStudy,
+}
+
+try {
+  await simProgram(runs).parseAsync()
+} catch (error) {
+  if (error instanceof CommanderError) process.exitCode = error.exitCode === 0 ? EXIT.ok : EXIT.usage
+  else fail(error)
+}

@@ -1,0 +1,27 @@
+import { expect, test } from 'vitest'
+import { type Outcome, swarm } from '../index.ts'
+import { ProcessPool } from './process-pool.ts'
+
+const swarmJob = (members: number, seed: number) =>
+  ({ kind: 'swarm', ring: { members, core: members > 50 ? 'memberlist' : 'serf', seed } }) as const
+
+test('a seed gives the same steps in any process, however many there are', async () => {
+  const outcomes = new Map<number, Outcome | undefined>()
+  const jobs = [1, 2, 3].map(seed => swarmJob(5, seed))
+  await new ProcessPool(jobs, ({ ring }, outcome) => void outcomes.set(ring.seed, outcome)).run(2)
+  expect([...outcomes.keys()].toSorted((a, b) => a - b)).toEqual([1, 2, 3])
+  for (const { ring } of jobs) expect(outcomes.get(ring.seed)).toEqual(swarm(ring))
+})
+
+test('a killed pool starts no further job', async () => {
+  const ended: string[] = []
+  const jobs = [1, 2, 3].map(seed => swarmJob(100, seed))
+  const pool = new ProcessPool(
+    jobs,
+    (_, outcome, why) => void ended.push(outcome === undefined ? why : 'done'),
+  )
+  const ran = pool.run(1)
+  pool.kill()
+  await ran
+  expect(ended).toEqual(['SIGKILL'])
+})
