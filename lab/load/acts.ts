@@ -1,6 +1,39 @@
 import { Histogram } from './histogram.ts'
 import { type Kind, KINDS } from './kinds.ts'
-import type { ActStats, KindStats } from './request-log.ts'
+
+/** The counts of one kind of request, or of all kinds together. */
+export interface KindStats {
+  readonly sent: number
+  readonly good: number
+  /** Requests without a good answer, except for the unknown ones. */
+  readonly lost: number
+  /** Requests in flight at a kill that may or may not have run. Never more than `atKills`. */
+  readonly unknown: number
+  /**
+   * POSTs that ran more than once (known after `reconcile`), and WebSocket messages with two
+   * echoes.
+   */
+  readonly doubled: number
+  /**
+   * Requests that may have been at a server while it was killed: the limit for `unknown`.
+   * Requests that another server has answered do not count.
+   */
+  readonly atKills: number
+  readonly latencies: { readonly p50Ms: number; readonly p99Ms: number; readonly maxMs: number }
+}
+
+/**
+ * The counts of the requests that were *sent* during one act. docs/proving.md explains the
+ * terms.
+ */
+export interface ActStats extends KindStats {
+  readonly name: string
+  readonly posts: number
+  /** The POSTs among `atKills`. */
+  readonly postsAtKills: number
+  /** The counts of each kind that was sent in the act. */
+  readonly kinds: Readonly<Partial<Record<Kind, KindStats>>>
+}
 
 /** The counts for one kind of request in one act. `KindStats` explains them. */
 export interface Counts {

@@ -1,5 +1,5 @@
 import { assert } from '../../src/base/index.ts'
-import { type Act, addCounts, newAct, statsOf } from './acts.ts'
+import { type Act, type ActStats, addCounts, newAct, statsOf } from './acts.ts'
 import { isPost, type Kind, KINDS } from './kinds.ts'
 
 /** The result of a request, as the client sees it. */
@@ -35,40 +35,6 @@ export interface Failure {
   readonly server: string | undefined
   /** The type of connection, for example `kept connection`. */
   readonly how: string
-}
-
-/** The counts of one kind of request, or of all kinds together. */
-export interface KindStats {
-  readonly sent: number
-  readonly good: number
-  /** Requests without a good answer, except for the unknown ones. */
-  readonly lost: number
-  /** Requests in flight at a kill that may or may not have run. Never more than `atKills`. */
-  readonly unknown: number
-  /**
-   * POSTs that ran more than once (known after `reconcile`), and WebSocket messages with two
-   * echoes.
-   */
-  readonly doubled: number
-  /**
-   * Requests that may have been at a server while it was killed: the limit for `unknown`.
-   * Requests that another server has answered do not count.
-   */
-  readonly atKills: number
-  readonly latencies: { readonly p50Ms: number; readonly p99Ms: number; readonly maxMs: number }
-}
-
-/**
- * The counts of the requests that were *sent* during one act. docs/proving.md explains the
- * terms.
- */
-export interface ActStats extends KindStats {
-  readonly name: string
-  readonly posts: number
-  /** The POSTs among `atKills`. */
-  readonly postsAtKills: number
-  /** The counts of each kind that was sent in the act. */
-  readonly kinds: Readonly<Partial<Record<Kind, KindStats>>>
 }
 
 /** The counts of a whole run. */

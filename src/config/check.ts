@@ -2,7 +2,7 @@ import * as z from 'zod'
 import { hintFor, isSecretSetting, mayShowSecret } from '../base/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { schemasAt } from './schema-walk.ts'
-import type { Path, Source } from './source.ts'
+import type { Path, Source } from './text-file.ts'
 
 /**
  * Checks a document, such as `muster.yaml`, against a schema.

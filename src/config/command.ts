@@ -1,6 +1,5 @@
 import { setAt, type Setting, valueFromText } from './settings.ts'
-import type { Source } from './source.ts'
-import { EMPTY_SOURCE } from './text-file.ts'
+import { EMPTY_SOURCE, type Source } from './text-file.ts'
 
 /** The name of the service that runs the command after `--`. */
 export const COMMAND_SERVICE = 'web'

@@ -10,8 +10,8 @@ import { FileSchema } from './schema.ts'
 import { resolvePath, resolvePaths } from './schema-walk.ts'
 import { isRecord, setAt, type Setting, SETTINGS, valueFromText, variableOf } from './settings.ts'
 import { servicesDirSource } from './services-dir.ts'
-import { mergeSources, type Source, serfSource, yamlSource } from './source.ts'
-import { EMPTY_SOURCE } from './text-file.ts'
+import { mergeSources, serfSource, yamlSource } from './source.ts'
+import { EMPTY_SOURCE, type Source } from './text-file.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 

@@ -4,8 +4,7 @@ import type { ConfigWorld } from './drivers/world.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
 import { FILES, servicesIn } from './service-directory.ts'
-import type { Source } from './source.ts'
-import { EMPTY_SOURCE } from './text-file.ts'
+import { EMPTY_SOURCE, type Source } from './text-file.ts'
 
 interface ServicesDir extends Source {
   /** Services that do not run, even if other sources have settings for them. */

@@ -1,21 +1,7 @@
 import { hintFor } from '../base/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
-import { parseText } from './text-file.ts'
-
-export type Path = readonly PropertyKey[]
-
-/** The place where a value or a key was written, such as `muster.yaml:6:5`, and an excerpt. */
-export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
-
-/** Unchecked settings from a file, flags or the environment, structured like `muster.yaml`. */
-export interface Source {
-  readonly value: unknown
-  /** Finds the value at `path` or, with `wrongKey`, this key in the map at `path`. */
-  place(this: void, path: Path, wrongKey?: string): Place | undefined
-  readonly problems: readonly ConfigProblem[]
-  readonly warnings: readonly string[]
-}
+import { parseText, type Source } from './text-file.ts'
 
 /** Reads a `muster.yaml`. Never throws: errors are in `problems`. */
 export function yamlSource(name: string, text: string): Source {

@@ -13,8 +13,21 @@ import {
   type YAMLError,
 } from 'yaml'
 import { mayShowSecret, messageOf } from '../base/index.ts'
-import { HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.ts'
-import type { Path, Place, Source } from './source.ts'
+import { type ConfigProblem, HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.ts'
+
+export type Path = readonly PropertyKey[]
+
+/** The place where a value or a key was written, such as `muster.yaml:6:5`, and an excerpt. */
+export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
+
+/** Unchecked settings from a file, flags or the environment, structured like `muster.yaml`. */
+export interface Source {
+  readonly value: unknown
+  /** Finds the value at `path` or, with `wrongKey`, this key in the map at `path`. */
+  place(this: void, path: Path, wrongKey?: string): Place | undefined
+  readonly problems: readonly ConfigProblem[]
+  readonly warnings: readonly string[]
+}
 
 /** Configuration files that people write are smaller. */
 const FILE_CHARS_MAX = 1 << 20

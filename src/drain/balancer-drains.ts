@@ -7,7 +7,6 @@ import {
   MusterError,
   type Timer,
 } from '../base/index.ts'
-import type { BalancerStatus, CountRequests, ServerStatistics, ServerStatus } from '../haproxy/index.ts'
 import {
   type DrainRecord,
   DrainRecords,
@@ -22,7 +21,7 @@ import type { Engine } from '../serf/index.ts'
 import type { DrainsFile } from './drivers/drains-file.ts'
 import { otherBalancers, type PeerQueries } from '../cluster/index.ts'
 import type { ServerCounts } from '../messages/index.ts'
-import { PoolAnswers } from './pool-answers.ts'
+import { type BalancerForDrains, PoolAnswers, type PoolServer } from './pool-answers.ts'
 import {
   askForRecords,
   type DrainAnswer,
@@ -36,24 +35,6 @@ import {
   type ServiceDrainAnswer,
   type ServiceDrainRequest,
 } from './queries.ts'
-
-export interface BalancerForDrains {
-  status(): Pick<BalancerStatus, 'pools'>
-  /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */
-  readonly countRequests: CountRequests
-  /** @throws MusterError if HAProxy does not answer */
-  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
-  /** The minimum number of servers in traffic. 0: the pool may be empty. */
-  minServers(pool: string): number
-  isSticky(pool: string): boolean
-  /** Counts the pool's failed requests since this agent's start. @throws MusterError if HAProxy does not answer */
-  countFailed(pool: string): Promise<number>
-  /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
-  endPause(pool: string, endpoint: string): void
-  /** Lets a failed member's server take traffic again, although it was down. @param endpoint `ip:port` */
-  readmit(pool: string, endpoint: string): void
-  updateServers(): void
-}
 
 interface BalancerDrainsDeps {
   readonly clock: Clock
@@ -79,7 +60,6 @@ const REFRESH_MS = 1_000
 /** Maximum pause between two requests for the records of the other balancers. */
 const SYNC_PAUSE_MS_MAX = 30_000
 
-export type PoolServer = ServerStatus & NamedServer
 type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'>
 
 /**

@@ -5,7 +5,7 @@
 import { type Handlers, RefusedError } from '../api/index.ts'
 import { type Clock, type Log, messageOf } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
-import type { BalancerForDrains } from './balancer-drains.ts'
+import type { BalancerForDrains } from './pool-answers.ts'
 import type { DrainRequest, OperatorDrains } from './operator-drains.ts'
 
 interface CommandDeps {

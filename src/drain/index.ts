@@ -2,7 +2,8 @@
  * drain: takes servers out of traffic, by agreement with all balancers. A service is drained before
  * it stops. An operator can drain a server or a host. A pool keeps its minimum, whoever acts.
  */
-export { BalancerDrains, type BalancerForDrains } from './balancer-drains.ts'
+export { BalancerDrains } from './balancer-drains.ts'
+export type { BalancerForDrains } from './pool-answers.ts'
 export { drainCommands } from './commands.ts'
 export { DrainsFile } from './drivers/drains-file.ts'
 export { type DrainCourse, LeavingServices } from './leaving-services.ts'

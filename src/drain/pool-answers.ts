@@ -1,12 +1,31 @@
 import type { TrafficReport } from '../api/index.ts'
 import { type Address, type Clock, formatAddress } from '../base/index.ts'
-import type { ServerStatistics } from '../haproxy/index.ts'
-import { memberOf, poolOf } from '../pool/index.ts'
+import type { BalancerStatus, CountRequests, ServerStatistics, ServerStatus } from '../haproxy/index.ts'
+import { memberOf, type NamedServer, poolOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { unreadyPoolsIn } from '../cluster/index.ts'
-import type { BalancerForDrains, PoolServer } from './balancer-drains.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, Turns } from './turns.ts'
+
+export interface BalancerForDrains {
+  status(): Pick<BalancerStatus, 'pools'>
+  /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */
+  readonly countRequests: CountRequests
+  /** @throws MusterError if HAProxy does not answer */
+  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  /** The minimum number of servers in traffic. 0: the pool may be empty. */
+  minServers(pool: string): number
+  isSticky(pool: string): boolean
+  /** Counts the pool's failed requests since this agent's start. @throws MusterError if HAProxy does not answer */
+  countFailed(pool: string): Promise<number>
+  /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
+  endPause(pool: string, endpoint: string): void
+  /** Lets a failed member's server take traffic again, although it was down. @param endpoint `ip:port` */
+  readmit(pool: string, endpoint: string): void
+  updateServers(): void
+}
+
+export type PoolServer = ServerStatus & NamedServer
 
 const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
 /** Also pools whose requests do not wait give their last server this time for its open requests. */

@@ -16,7 +16,7 @@ export {
 } from './drain-records.ts'
 export { type GuardChange, guardChanges, type GuardReport } from './guards.ts'
 export { matchesName, memberOf, type NamedServer, resolveServer, toNamedServer } from './names.ts'
-export type { TargetState } from './policy.ts'
+export type { TargetState } from './server.ts'
 export type { Reason } from './reason.ts'
 export { type Decided, type MemberStates, type PoolLists, ServerTable } from './server-table.ts'
 export {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { decide, type Decision, type DecisionContext } from './policy.ts'
-import { newServer, type Server, type WantedServer } from './server.ts'
+import { decide, type DecisionContext } from './policy.ts'
+import { type Decision, newServer, type Server, type WantedServer } from './server.ts'
 
 const wanted: WantedServer = {
   pool: 'web',

@@ -1,11 +1,5 @@
 import type { Reason } from './reason.ts'
-import { isServing, type Server } from './server.ts'
-
-/**
- * A server's wanted state in HAProxy. `entering`: the server gets no traffic until a probe
- * succeeds. Probes come from this agent, checks from HAProxy.
- */
-export type TargetState = 'ready' | 'entering' | 'drain' | 'maint'
+import { type Decision, isServing, type Server, type TargetState } from './server.ts'
 
 /** The facts that a decision depends on, besides the server. Times are ms of the clock. */
 export interface DecisionContext {
@@ -34,19 +28,6 @@ export interface DecisionContext {
   readonly halfClaimedAtMs: number | undefined
   /** The end of the server's pause, if it went down too often. */
   readonly pauseUntilMs: number | undefined
-}
-
-export interface Decision {
-  readonly targetState: TargetState
-  readonly reason: Reason
-  /** The server is deleted from the table, and its slot in HAProxy becomes free. */
-  readonly isRemoved?: boolean
-  /** When to decide again even if nothing happens, ms of the clock. */
-  readonly recheckAtMs?: number
-  /** A stranger may have the server's address. When its agent is back, the server must pass a probe first. */
-  readonly isDead?: boolean
-  /** The server is draining and will be removed when it has no requests left. */
-  readonly isLeaving?: boolean
 }
 
 /** How long a server stays while no member announces it. */

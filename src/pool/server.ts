@@ -1,7 +1,25 @@
 import { isIP } from 'node:net'
 import { formatAddress } from '../base/index.ts'
-import type { Decision } from './policy.ts'
 import type { Reason } from './reason.ts'
+
+/**
+ * A server's wanted state in HAProxy. `entering`: the server gets no traffic until a probe
+ * succeeds. Probes come from this agent, checks from HAProxy.
+ */
+export type TargetState = 'ready' | 'entering' | 'drain' | 'maint'
+
+export interface Decision {
+  readonly targetState: TargetState
+  readonly reason: Reason
+  /** The server is deleted from the table, and its slot in HAProxy becomes free. */
+  readonly isRemoved?: boolean
+  /** When to decide again even if nothing happens, ms of the clock. */
+  readonly recheckAtMs?: number
+  /** A stranger may have the server's address. When its agent is back, the server must pass a probe first. */
+  readonly isDead?: boolean
+  /** The server is draining and will be removed when it has no requests left. */
+  readonly isLeaving?: boolean
+}
 
 /**
  * The state of a server's member in the cluster. A `failed` member's server may still work, so

@@ -222,6 +222,37 @@ test('a module imports only modules below it', () => {
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
+test('no module imports the agent; only the command line starts it', () => {
+  const importers = local.filter(({ to }) => moduleOf(to) === 'agent').map(({ file }) => moduleOf(file))
+  expect(new Set(importers)).toEqual(new Set(['agent', 'cli']))
+})
+
+test('no file imports itself through other files, not even for types', () => {
+  const lab = readdirSync(join(root, 'lab'), { recursive: true, encoding: 'utf8' })
+  const paths = [
+    ...files.map(name => join(src, name)),
+    ...lab.filter(name => name.endsWith('.ts')).map(name => join(root, 'lab', name)),
+  ]
+  const targetsOf = (path: string) =>
+    importsOf(path).flatMap(({ target }) =>
+      target.startsWith('.') ? resolve(dirname(path), target) : [],
+    )
+  const graph = new Map(paths.map(path => [path, targetsOf(path)]))
+  const seen = new Set<string>()
+  const cycles = new Set<string>()
+  const visit = (path: string, before: readonly string[]): void => {
+    if (before.includes(path)) {
+      const cycle = [...before.slice(before.indexOf(path)), path]
+      cycles.add(cycle.map(file => relative(root, file)).join(' → '))
+    }
+    if (seen.has(path)) return
+    seen.add(path)
+    for (const target of graph.get(path) ?? []) visit(target, [...before, path])
+  }
+  for (const path of paths) visit(path, [])
+  expect([...cycles]).toEqual([])
+})
+
 // schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
 // api/server.ts loads zod, which the clients of the API must not.
@@ -233,10 +264,8 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),
   )
-  // the agent and the commands are loaded late, one by one, so that a node loads only what it uses
-  const late = wrong.filter(({ file, to }) => !(moduleOf(file) === 'cli' && moduleOf(to) === 'agent'))
   // a browser cannot load api/index.ts, so the page takes only types from there
-  const rest = late.filter(
+  const rest = wrong.filter(
     ({ file, to }) => !(moduleOf(file) === 'dashboard' && /^api\/(headline|raw-request)\.ts$/.test(to)),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
@@ -264,8 +293,8 @@ test('the product loads test tools only when one of their commands is called', (
 
 test('the folders of the test tools import in one direction', () => {
   const lab = join(root, 'lab')
-  const names = readdirSync(lab, { recursive: true, encoding: 'utf8' }).filter(name =>
-    name.endsWith('.ts'),
+  const names = readdirSync(lab, { recursive: true, encoding: 'utf8' }).filter(
+    name => name.endsWith('.ts') && !name.endsWith('.test.ts'),
   )
   const wrong = names
     .flatMap(name => importsOf(join(lab, name)))

@@ -1,10 +1,11 @@
 import { parse } from 'yaml'
 import { checkAgainst } from '../../../src/config/check.ts'
 import { type ConfigProblem, assertNoProblems } from '../../../src/config/problems.ts'
-import { type Source, yamlSource } from '../../../src/config/source.ts'
+import { yamlSource } from '../../../src/config/source.ts'
 import { messageOf } from '../../../src/base/index.ts'
 import { type Scenario, USUAL, type Who } from '../index.ts'
 import { ScenarioSchema, type ScenarioSettings } from './scenario-schema.ts'
+import type { Source } from '../../../src/config/text-file.ts'
 
 /** A scenario, and the seeds to run it with. */
 export interface Planned {

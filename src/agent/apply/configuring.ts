@@ -15,8 +15,9 @@ import {
 } from '../../messages/index.ts'
 import { type EventHandlers, parseHandler } from '../../handlers/index.ts'
 import type { HostServices } from '../services/services.ts'
-import type { Generation, Generations } from './generations.ts'
+import type { Generations } from './generations.ts'
 import { keyWarnings, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'
+import type { Generation } from './stored-generation.ts'
 
 /** The command needs a balancer, but this node has none. Nothing was changed. */
 class NoBalancerError extends MusterError {

@@ -2,26 +2,7 @@ import { type Clock, type Log, messageOf, MusterError } from '../../base/index.t
 import type { SettingsWithTemplate } from '../balancer/balancing.ts'
 import type { BalancerSettings } from '../../config/index.ts'
 import { GenerationFiles } from './drivers/generation-files.ts'
-import { digestOf } from './stored-generation.ts'
-
-/** A configuration of the balancer that is or was in force. */
-export interface Generation extends SettingsWithTemplate {
-  /** The first generation is 1. */
-  readonly number: number
-  /** Wall clock, ms. */
-  readonly atMs: number
-  /** The operator who applied it, or `SIGHUP`, `watch` or `start`. */
-  readonly actor: string
-  /** Hash of the configuration, 12 hexadecimal digits. */
-  readonly digest: string
-}
-
-export interface Rollback {
-  /** The number of the generation in force. */
-  readonly number: number
-  /** The digest of the configuration in the files, which is not in force. */
-  readonly insteadOf: string
-}
+import { digestOf, type Generation, type Rollback } from './stored-generation.ts'
 
 /** The requested generation does not exist. Nothing was changed. */
 export class NoGenerationError extends MusterError {

@@ -5,7 +5,25 @@
 import { createHash } from 'node:crypto'
 import { balancer } from '../../haproxy/config/schema.ts'
 import type { SettingsWithTemplate } from '../balancer/balancing.ts'
-import type { Generation } from './generations.ts'
+
+/** A configuration of the balancer that is or was in force. */
+export interface Generation extends SettingsWithTemplate {
+  /** The first generation is 1. */
+  readonly number: number
+  /** Wall clock, ms. */
+  readonly atMs: number
+  /** The operator who applied it, or `SIGHUP`, `watch` or `start`. */
+  readonly actor: string
+  /** Hash of the configuration, 12 hexadecimal digits. */
+  readonly digest: string
+}
+
+export interface Rollback {
+  /** The number of the generation in force. */
+  readonly number: number
+  /** The digest of the configuration in the files, which is not in force. */
+  readonly insteadOf: string
+}
 
 /** Hashes a configuration. A setting with its default counts like a missing one. */
 export function digestOf({ settings, template = '' }: SettingsWithTemplate): string {

@@ -7,7 +7,7 @@ import {
   loadLastGood,
   SETTINGS,
 } from '../../config/index.ts'
-import type { Agent } from '../../agent/agent.ts'
+import type { Agent } from '../../agent/index.ts'
 import {
   formatAddress,
   isMainOfContainer,
@@ -117,7 +117,7 @@ export async function runAgent(
     log.error({ reason: messageOf(fileError) }, 'starting with the last good configuration')
   const notifyReady = prepareReadyNotification(input.notificationFd, log)
   const signals = new Signals(log, config.cluster.skip_leave_on_interrupt)
-  const { startAgent } = await import('../../agent/start.ts')
+  const { startAgent } = await import('../../agent/index.ts')
   const { startupAbort } = signals
   const deps = {
     clock: systemClock,

@@ -1,7 +1,7 @@
 import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { balancerConfigOf } from '../../agent/balancer/balancing.ts'
+import { balancerConfigOf } from '../../agent/index.ts'
 import { type AgentConfig, loadConfig, systemWorld } from '../../config/index.ts'
 import { makeDirectory, messageOf, writeFileAtomic } from '../../base/index.ts'
 import * as haproxy from '../../haproxy/index.ts'

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterEach, expect, test, vi } from 'vitest'
 import { parse } from 'yaml'
 import { makeRunFiles, preview } from '../../../test/support/preview.ts'
-import { balancerConfigOf } from '../../agent/balancer/balancing.ts'
+import { balancerConfigOf } from '../../agent/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { runTemplate, type TemplateOptions } from './template.ts'
 

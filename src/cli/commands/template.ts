@@ -28,7 +28,7 @@ export async function runTemplate(options: TemplateOptions, name = 'slots'): Pro
   if (options.data === true) return printData(options)
   if (name !== 'slots' && name !== 'named')
     throw new UsageError(`there is no built-in template "${name}"; there are slots and named`)
-  const { builtInTemplate } = await import('../../agent/balancer/templates.ts')
+  const { builtInTemplate } = await import('../../agent/index.ts')
   const template = await builtInTemplate(name)
   if (formatOf(options) === 'json') printJson({ name, template })
   else print(template.trimEnd())
@@ -37,7 +37,7 @@ export async function runTemplate(options: TemplateOptions, name = 'slots'): Pro
 async function printData(options: TemplateOptions): Promise<void> {
   const { configFile: path } = options
   const files = path === undefined ? [] : [{ kind: 'file', path } as const]
-  const { templateValues } = await import('../../agent/balancer/templates.ts')
+  const { templateValues } = await import('../../agent/index.ts')
   const values = await templateValues(loadConfig({ files, env: process.env }))
   if (formatOf(options) === 'json') return printJson(values)
   const { stringify } = await import('yaml')

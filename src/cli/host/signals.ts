@@ -1,4 +1,4 @@
-import type { Agent } from '../../agent/agent.ts'
+import type { Agent } from '../../agent/index.ts'
 import { isMainOfContainer, type Log } from '../../base/index.ts'
 import { isRestartOfUnit } from './systemd.ts'
 

@@ -1,5 +1,5 @@
 import { constants } from 'node:os'
-import type { Agent } from '../../agent/agent.ts'
+import type { Agent } from '../../agent/index.ts'
 import { hideSecrets, messageOf } from '../../base/index.ts'
 import { printableLines } from './table.ts'
 

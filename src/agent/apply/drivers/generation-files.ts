@@ -1,8 +1,12 @@
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { messageOf, readRegularFile, writeFileAtomic } from '../../../base/index.ts'
-import type { Generation, Rollback } from '../generations.ts'
-import { decodeGeneration, encodeGeneration } from '../stored-generation.ts'
+import {
+  decodeGeneration,
+  encodeGeneration,
+  type Generation,
+  type Rollback,
+} from '../stored-generation.ts'
 
 const ROLLBACK_FILE = 'rollback.json'
 const FILE_BYTES_MAX = 4 << 20
