@@ -329,8 +329,7 @@ function causeOf({ path, where }: PlanReport['settings'][number]) {
 function reportOf(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
   if (receipt === undefined) return { plan, isApplied: true }
   const changes = receipt.changes.map(change => ({ ...change, ...reasonFields(change.reason) }))
-  const receiptReport = { ...receipt, changes }
-  return { plan, isApplied: true, receipt: receiptReport }
+  return { plan, isApplied: true, receipt: { ...receipt, changes } }
 }
 
 function outcomeOf({ receipt, plan }: ApplyReport): string {

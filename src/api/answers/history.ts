@@ -21,7 +21,6 @@ function record<const K extends (typeof HISTORY_KINDS)[number], S extends z.ZodR
 }
 
 const memberState = MemberReport.omit({ name: true })
-const serverState = z.object({ state: text, weight: number })
 const checkState = z.enum(['ready', 'down'])
 
 export const MemberRecord = record('member', {
@@ -44,27 +43,6 @@ export const ServiceRecord = record('service', {
 export const ReceiptRecord = record('receipt', {
   ...ReceiptReport.shape,
   commands: texts.optional().describe('Absent in the answer of `GET /v1/why`.'),
-  causes: z.array(
-    z.object({
-      what: text.describe('For example `member-join`.'),
-      member: text.optional(),
-      seenBy: text.optional(),
-      configuration: text
-        .optional()
-        .describe('The changed setting, or the generation to which the operator went back.'),
-    }),
-  ),
-  changes: z.array(
-    z.object({
-      pool: text,
-      server: text,
-      address: text,
-      before: serverState.nullable().describe('Null if the server was added.'),
-      after: serverState.nullable().describe('Null if the server was removed.'),
-      reason: text,
-      why: Why.optional(),
-    }),
-  ),
   problem: text.optional().describe('Why the change was not completed.'),
   part: integer
     .optional()

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { boolean, type Infer, integer, isoTime, number, text, texts } from './common.ts'
+import { boolean, type Infer, integer, isoTime, number, text, texts, Why } from './common.ts'
 
 export const SettingReport = z
   .object({
@@ -48,6 +48,8 @@ export const PlanReport = z
   .describe('The changes that `apply` would make.')
 export type PlanReport = Infer<typeof PlanReport>
 
+const serverState = z.object({ state: text, weight: number })
+
 export const ReceiptReport = z
   .object({
     id: text,
@@ -58,6 +60,27 @@ export const ReceiptReport = z
     reasons: texts.describe('Why a reload was needed.'),
     commands: texts,
     tookMs: number,
+    causes: z.array(
+      z.object({
+        what: text.describe('For example `member-join`.'),
+        member: text.optional(),
+        seenBy: text.optional(),
+        configuration: text
+          .optional()
+          .describe('The changed setting, or the generation to which the operator went back.'),
+      }),
+    ),
+    changes: z.array(
+      z.object({
+        pool: text,
+        server: text,
+        address: text,
+        before: serverState.nullable().describe('Null if the server was added.'),
+        after: serverState.nullable().describe('Null if the server was removed.'),
+        reason: text,
+        why: Why.optional(),
+      }),
+    ),
   })
   .describe('A change that was applied to HAProxy.')
 export type ReceiptReport = Infer<typeof ReceiptReport>

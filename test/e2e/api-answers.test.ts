@@ -1,0 +1,164 @@
+/** Sends each request of the API to real agents, and compares the answers with their schemas. */
+import { randomBytes } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { expect, test } from 'vitest'
+import { get } from '../../lab/harness/get.ts'
+import { open, send } from '../../lab/harness/keys.ts'
+import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import * as answers from '../../src/api/answers/index.ts'
+import { apiRequest, type Endpoint, toRawRequest } from '../../src/api/index.ts'
+import { ROUTES } from '../../src/api/routes.ts'
+import { askPeer } from '../../src/api/server.ts'
+
+const BALANCER_KEY = randomBytes(32)
+const cluster = { encrypt: randomBytes(32).toString('base64') }
+const service = 'web'
+const server = 'web-2'
+const user = 'anna'
+
+const checked = new Set<string>()
+
+/** Parsing drops the fields that the schema does not know. So the answer must stay the same. */
+function check<T>(endpoint: Endpoint, answer: T): T {
+  const { data, error } = answers[ROUTES[endpoint].answer].safeParse(answer)
+  expect.soft(error?.issues, endpoint).toBeUndefined()
+  if (error === undefined) expect.soft(data, endpoint).toEqual(answer)
+  checked.add(endpoint)
+  return answer
+}
+
+const ask: typeof apiRequest = async (socket, endpoint, ...request) =>
+  check(endpoint, await apiRequest(socket, endpoint, ...request))
+
+/** Reads a stream up to its first event of traffic. */
+async function eventsOf(url: string, key: string): Promise<unknown[]> {
+  const input = await open(url, { key })
+  const events: unknown[] = []
+  let event = ''
+  for await (const line of createInterface({ input })) {
+    if (line.startsWith('event: ')) event = line.slice('event: '.length)
+    if (!line.startsWith('data: ')) continue
+    events.push({ event, data: JSON.parse(line.slice('data: '.length)) })
+    if (event === 'traffic') break
+  }
+  input.destroy()
+  return events
+}
+
+/** Starts a balancer with a certificate, and one server whose service `web` has a command `release`. */
+async function standUp(tier: Tier) {
+  const [ip, pem] = [tier.ip(1), join(tier.directory, 'site.pem')]
+  const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', pem]
+  await tier.exec('openssl', 'req', '-x509', ...newKey, '-out', pem, '-subj', '/CN=example.test')
+  const http = { bind: `${ip}:8080`, pool: 'web', tls: { bind: `${ip}:8443`, certificates: [pem] } }
+  const keys = { ...cluster, balancer_key: BALANCER_KEY.toString('base64') }
+  const lb = tier.balancer(keys, { api: { listen: ip } }, PATIENT_CHECK, { frontends: { http } })
+  const { web: plain } = tier.services(server, 2) as { web: object }
+  const services = { web: { ...plain, release: 'echo migrated' }, worker: { command: 'sleep 1000' } }
+  const web = tier.muster(server, 2, { cluster: { ...cluster, join: [tier.gossip(1)] }, services })
+  await untilReady(lb, [server])
+  await get(tier.site)
+  return { lb: lb.socket, web: web.socket }
+}
+
+async function deploy(web: string, lb: string): Promise<void> {
+  for (const endpoint of ['POST /v1/release', 'POST /v1/planned-release'] as const) {
+    const { id } = await ask(web, endpoint, { service })
+    await eventually(
+      () => ask(web, 'GET /v1/release', { id }),
+      ({ state }) => state === 'done',
+    )
+    await ask(web, 'DELETE /v1/release', { id })
+  }
+  await ask(web, 'POST /v1/restart', { service })
+  await eventually(
+    () => ask(web, 'GET /v1/rollout', { service }),
+    ({ state }) => state === 'done',
+  )
+  await ask(lb, 'POST /v1/deploy-progress', { id: 'other', service: 'api', done: 0, total: 1 })
+  await ask(lb, 'DELETE /v1/deploy', { service: 'api' })
+  await ask(lb, 'GET /v1/report')
+  const { id } = await ask(web, 'POST /v1/deploy', { id: 'own', service })
+  const progress = () => ask(web, 'GET /v1/deploy', { service, after: 0 })
+  await eventually(progress, ({ events }) => events.some(({ code }) => code === 'host-watched'))
+  await ask(web, 'POST /v1/deploy-interrupt', { id })
+  await eventually(progress, ({ end }) => end !== undefined)
+}
+
+async function configure(lb: string): Promise<void> {
+  const file = join(dirname(lb), 'muster.yaml')
+  writeFileSync(file, readFileSync(file, 'utf8').replace('"10s"', '"20s"'))
+  expect((await ask(lb, 'GET /v1/plan')).settings).toHaveLength(1)
+  await ask(lb, 'POST /v1/apply')
+  await ask(lb, 'GET /v1/generations')
+  await ask(lb, 'POST /v1/rollback')
+}
+
+async function drain(lb: string): Promise<void> {
+  await expect(ask(lb, 'POST /v1/drain', { server })).rejects.toThrow('must keep')
+  await ask(lb, 'POST /v1/drain', { server, force: true, reason: 'new disk', wait: 1_000 })
+  await ask(lb, 'GET /v1/drains')
+  await ask(lb, 'GET /v1/report')
+  await ask(lb, 'GET /v1/why', { what: server })
+  await ask(lb, 'DELETE /v1/drain', { server })
+  await ask(lb, 'POST /v1/leave-check', { force: true, reason: 'new disk' })
+}
+
+async function useKeys(lb: string, ip: string): Promise<void> {
+  const { secret } = await ask(lb, 'POST /v1/keys', { role: 'viewer', user })
+  const login = await send(`http://${ip}:7374/v1/login`, { method: 'POST', key: secret })
+  const { key } = check('POST /v1/login', JSON.parse(login.body) as answers.Login)
+  for (const event of await eventsOf(`http://${ip}:7374/v1/stream`, key)) check('GET /v1/stream', event)
+  expect(check('GET /metrics', (await send(`http://${ip}:7374/metrics`, { key })).body)).toContain(
+    '# HELP',
+  )
+  await ask(lb, 'GET /v1/keys')
+  await ask(lb, 'DELETE /v1/keys', { which: user, user })
+  const shared = await askPeer(
+    'lb',
+    { ip, port: 7947 },
+    { keys: [BALANCER_KEY] },
+    toRawRequest('GET /v1/certificates'),
+  )
+  check('GET /v1/certificates', shared.body)
+}
+
+async function read(socket: string): Promise<void> {
+  for (const name of [
+    'version',
+    'status',
+    'host',
+    'members',
+    'why',
+    'harm',
+    'routes',
+    'logs',
+    'history',
+  ] as const)
+    await ask(socket, `GET /v1/${name}`)
+  await ask(socket, 'GET /v1/events', { since: 0 })
+  await ask(socket, 'GET /v1/history', { at: Date.now() })
+}
+
+test('real agents answer each request with the fields of its schema, and with no others', async () => {
+  await using tier = await Tier.open()
+  const { lb, web } = await standUp(tier)
+  // The changes come first, so that the later answers have something to tell.
+  await deploy(web, lb)
+  await configure(lb)
+  await drain(lb)
+  await useKeys(lb, tier.ip(1))
+  await read(lb)
+  await read(web)
+  await ask(lb, 'GET /v1/traffic')
+  await eventually(
+    () => ask(lb, 'GET /v1/logs', { service: 'access' }),
+    ({ lines }) => lines.some(({ request }) => request),
+  )
+  await ask(web, 'POST /v1/reject', { service: 'worker' })
+  await ask(lb, 'POST /v1/handover')
+  expect(Object.keys(ROUTES).filter(endpoint => !checked.has(endpoint))).toEqual([])
+})
