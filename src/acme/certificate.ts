@@ -15,6 +15,7 @@ export interface Certificate {
 /** HAProxy's socket does not take a longer certificate. */
 export const PEM_BYTES_MAX = 16_000
 
+/** Returns the text of a certificate's file: a comment with the authority, then the chain, then the key. */
 export function pemOf(authority: string, chain: string, key: string): string {
   return `# authority: ${authority}\n${chain.trim()}\n${key.trim()}\n`
 }

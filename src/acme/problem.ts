@@ -29,6 +29,7 @@ export const problemSchema = z.object({
 })
 export type OrderProblem = z.output<typeof problemSchema>
 
+/** Makes a problem whose `detail` is one line of limited length, because an authority can send any text. */
 export function makeProblem(code: OrderProblem['code'], detail: string, ip?: string): OrderProblem {
   return { code, detail: detail.replace(/\s+/g, ' ').trim().slice(0, DETAIL_LENGTH_MAX), ip }
 }

@@ -34,6 +34,7 @@ const sharedHostSchema = z.object({
   // A newer version can have other problems. Its certificates are still good.
   attempt: attemptSchema.optional().catch(undefined),
 })
+/** The things that one balancer knows about the certificate of one host name. */
 export type SharedHost = z.output<typeof sharedHostSchema>
 
 /** The answer to `GET /v1/certificates`. */

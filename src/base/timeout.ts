@@ -6,6 +6,7 @@ export interface Deferred<T = void> {
   readonly reject: (failure: Error) => void
 }
 
+/** Returns a promise with the functions that settle it, like `Promise.withResolvers` of Node 22. */
 export function deferred<T = void>(): Deferred<T> {
   let resolve: (value: T) => void = () => undefined
   let reject: (failure: Error) => void = () => undefined

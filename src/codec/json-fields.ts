@@ -18,6 +18,7 @@ const COUNT_MAX = 1e12
 /** `read` returns this for an invalid value. The whole record is then invalid. */
 export const INVALID: unique symbol = Symbol('invalid')
 
+/** Writes one value as JSON, and checks it when it is read. */
 export interface JsonField<T> {
   /** If `write` returns undefined, a `jsonObject` leaves the field out. */
   readonly write: (value: T) => unknown

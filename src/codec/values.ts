@@ -50,6 +50,7 @@ export type Decoded =
   | Decoded[]
   | Map<string, Decoded>
 
+/** The value of a key in a decoded msgpack map. Undefined if the key is absent. */
 export type Field = Decoded | undefined
 
 /** True for nil and for an absent field. As in Go, both are read as zero, false or empty. */
@@ -74,6 +75,7 @@ export function asBytes(field: Field): Uint8Array {
   throw new CodecError('expected bytes')
 }
 
+/** Reads nil as 0, as Go does. The other `as…` functions also give an empty value. @throws CodecError */
 export function asUint(field: Field, max = Number.MAX_SAFE_INTEGER): number {
   if (isNil(field)) return 0
   if (typeof field === 'number' && field >= 0 && field <= max) return field

@@ -15,6 +15,7 @@ import {
 import { mayShowSecret, messageOf } from '../base/index.ts'
 import { type ConfigProblem, HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.ts'
 
+/** The keys that lead to a setting, such as `['services', 'web', 'port']`. */
 export type Path = readonly PropertyKey[]
 
 /** The place where a value or a key was written, such as `muster.yaml:6:5`, and an excerpt. */

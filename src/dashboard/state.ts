@@ -69,6 +69,7 @@ export const recent = computed(() => {
   )
 })
 
+/** Tells whether one of the texts contains the search term. An empty term is in each text. */
 export function isFound(...texts: readonly (string | undefined)[]): boolean {
   const wanted = search.value.trim().toLowerCase()
   return texts.some(text => text?.toLowerCase().includes(wanted))

@@ -11,6 +11,7 @@ export function printable(text: string): string {
     .replace(/[\p{Cc}\p{Bidi_Control}]/gu, '\ufffd')
 }
 
+/** Keeps the first `lengthMax` characters, and adds `…` if there were more. */
 export function cut(text: string, lengthMax: number): string {
   return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text
 }
@@ -37,6 +38,7 @@ export function percent(share: number): string {
   return `${Math.round(share * 100)} %`
 }
 
+/** Returns a rounded time in the unit that fits, such as `12 s` or `3 min`. */
 export function duration(ms: number): string {
   if (ms < 1000) return `${Math.round(ms)} ms`
   if (ms < 120_000) return `${Math.round(ms / 1000)} s`
@@ -44,6 +46,7 @@ export function duration(ms: number): string {
   return ms < 2 * DAY_MS ? `${Math.round(ms / 3_600_000)} h` : `${Math.floor(ms / DAY_MS)} days`
 }
 
+/** Adds a full stop, unless the text is empty or has its end already. */
 export function sentence(text: string): string {
   return /[.!?…]$|^$/.test(text) ? text : `${text}.`
 }

@@ -18,6 +18,7 @@ interface CommandDeps {
   readonly balancer: Pick<BalancerForDrains, 'status'> | undefined
 }
 
+/** Returns the API's handlers for drains. The journal records each command that changes something. */
 export function drainCommands(deps: CommandDeps): Partial<Handlers> {
   const { drains, node, balancer, log } = deps
   return {

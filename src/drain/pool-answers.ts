@@ -7,6 +7,7 @@ import { unreadyPoolsIn } from '../cluster/index.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, Turns } from './turns.ts'
 
+/** The things that drains need of this node's balancer. */
 export interface BalancerForDrains {
   status(): Pick<BalancerStatus, 'pools'>
   /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */

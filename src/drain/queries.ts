@@ -64,6 +64,7 @@ export interface PoolAnswer extends TrafficReport {
   readonly last?: LastServerUse | undefined
 }
 
+/** The open requests of a pool's last server. */
 export interface LastServerUse {
   /** How long the pool can be without a server, so that time is left for the next one's start. */
   readonly patienceMs: number
@@ -72,6 +73,7 @@ export interface LastServerUse {
   readonly long: number
 }
 
+/** One balancer's answer to an operator who drains a server. */
 export interface DrainAnswer {
   /** Number of servers to which the request applies. */
   readonly servers: number
@@ -92,6 +94,7 @@ export interface DrainAnswer {
 
 export type ServiceDrainAnswer = Pick<DrainAnswer, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'>
 
+/** Returns the first pool that a balancer says would have too few servers, as a message. */
 export function findPoolBelowMinimum(
   answers: Iterable<readonly [balancer: string, Pick<DrainAnswer, 'poolBelowMinimum'>]>,
 ): PoolBelowMinimum | undefined {

@@ -164,6 +164,7 @@ export interface HarmEntry {
   readonly sinceMs?: number | undefined
 }
 
+/** A record before the journal has given it an index and a time. */
 export type JournalEntry =
   | HarmEntry
   | MemberEntry

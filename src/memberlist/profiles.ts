@@ -18,6 +18,7 @@ const lan = {
   gossipToTheDeadMs: 30_000,
 }
 
+/** The intervals and multipliers of one profile. */
 export type Timing = Readonly<typeof lan>
 export type Profile = 'lan' | 'wan' | 'local'
 

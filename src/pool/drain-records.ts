@@ -93,6 +93,7 @@ export const DRAIN_RECORD: JsonField<DrainRecord> = {
   },
 }
 
+/** Returns `user@node`, or only the node if the user is not known. */
 export function operatorOf({ node, user }: DrainRecord): string {
   if (user === undefined) return node
   return user.includes(`@${node}`) ? user : `${user}@${node}` // the dashboard names the node itself
@@ -171,6 +172,7 @@ export class DrainRecords {
   }
 }
 
+/** Tells whether a drain means this server. A drain without a pool means it in all pools. */
 export function appliesTo(drain: Pick<DrainRecord, 'server' | 'pool'>, server: NamedServer): boolean {
   const isInPool = drain.pool === undefined || drain.pool === server.pool
   return isInPool && isRecordName(drain.server, server)

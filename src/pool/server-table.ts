@@ -26,6 +26,7 @@ export interface PoolLists {
 /** A server in these states can only be removed, unless its member announces it again. */
 const FINAL_LIVENESS: ReadonlySet<string> = new Set(['left', 'withdrawn', 'reaped', 'unlisted'])
 
+/** The result of one decision about all servers. */
 export interface Decided {
   /** Copies, which the table does not change later. */
   readonly servers: readonly Readonly<Server>[]

@@ -8,6 +8,7 @@ import type { Reason } from './reason.ts'
  */
 export type TargetState = 'ready' | 'entering' | 'drain' | 'maint'
 
+/** The state that one server should have, and why. */
 export interface Decision {
   readonly targetState: TargetState
   readonly reason: Reason

@@ -160,6 +160,7 @@ export function variablesOf({ envFiles = [], env }: ServiceSpec): Record<string,
   return Object.assign({}, ...envFiles.map(file => file.variables), env) as Record<string, string>
 }
 
+/** Returns the program and its arguments. A command that is one text runs in a shell. */
 export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [string, ...string[]] {
   if (typeof command !== 'string') return command as [string, ...string[]]
   const line = command.trim()

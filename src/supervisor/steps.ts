@@ -1,6 +1,7 @@
 import type { ServiceState } from './service-core.ts'
 import { canKeepRunning, type ServiceSpec, startsFirst } from './spec.ts'
 
+/** The facts about an instance that `nextSteps` decides by. */
 export interface ManagedService {
   /** The service's name, or `NAME.2` for a second instance with another port. */
   readonly key: string

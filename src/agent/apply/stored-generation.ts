@@ -18,6 +18,7 @@ export interface Generation extends SettingsWithTemplate {
   readonly digest: string
 }
 
+/** An earlier generation that is in force instead of the files. */
 export interface Rollback {
   /** The number of the generation in force. */
   readonly number: number

@@ -25,6 +25,7 @@ const PROCESSES_AT_ONCE = 100
 /** Only a container has files with limits in this folder. */
 const OWN_CGROUP = '/sys/fs/cgroup'
 
+/** Reads the use of all processes of this host from /proc. Other work can run in between. */
 export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]> {
   const processes: ProcessUsage[] = []
   const bootMs = Date.now() - uptime() * 1_000

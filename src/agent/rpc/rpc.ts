@@ -34,6 +34,7 @@ interface RpcDeps {
   readonly agent: { leave(): Promise<void>; stopAfterLeave(): Promise<void> }
 }
 
+/** Answers Serf's RPC on a unix socket, and on TCP if `cluster.rpc` asks for it. */
 export async function startRpc(
   config: AgentConfig,
   deps: RpcDeps,
@@ -47,6 +48,7 @@ export async function startRpc(
   if (bind !== false) scope.use(await startRpcServer({ bind, authKey }, serverDeps, signal))
 }
 
+/** Warns if each local user can use Serf's RPC, because it listens on TCP without a key. */
 export function rpcWarnings({ cluster: { rpc, rpc_auth } }: AgentConfig): Warning[] {
   return rpc === false || rpc_auth ? [] : [{ code: 'rpc-open', address: formatAddress(rpc) }]
 }

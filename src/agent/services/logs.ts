@@ -32,6 +32,7 @@ export async function logsOf(
   return page
 }
 
+/** Reads the next lines of a service with its replicas, or of all services. It never waits. */
 export function readLogPage(
   { supervisor, balancer }: LogSources,
   { service, after, since, last }: RequestOf<'GET /v1/logs'>,

@@ -88,6 +88,7 @@ export function foreignEntriesOf(path: string): PathEntry[] {
   return entries.filter(isForeign)
 }
 
+/** Tells whether the account owns the file or directory, or may write to it. */
 export function canChange(account: Account, { uid, gid, sharedWith }: PathEntry): boolean {
   if (uid === account.uid || sharedWith === 'all') return true
   return sharedWith === 'group' && account.groups.includes(gid)

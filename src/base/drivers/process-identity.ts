@@ -35,6 +35,7 @@ export function identify(pid: number): ProcessIdentity | undefined {
     : { pid, startTime: stat.startTime, bootId: bootId() }
 }
 
+/** Tells whether this very process runs. Another process with the same pid does not count. */
 export function isAlive(identity: ProcessIdentity): boolean {
   const current = identify(identity.pid)
   return current?.startTime === identity.startTime && current.bootId === identity.bootId
@@ -112,6 +113,7 @@ export function readProcess(pid: number): ProcessStat | undefined {
   }
 }
 
+/** Returns a text that changes with each boot of this host. */
 export function bootId(): string {
   return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
 }

@@ -16,6 +16,7 @@ interface JoiningDeps extends Deps {
  */
 const SERVICES_WAIT_MS = 3_000
 
+/** Waits until no service is starting, but at most `SERVICES_WAIT_MS`. */
 export async function untilStarted(supervisor: Supervisor, signal: AbortSignal): Promise<void> {
   const haveAllStarted = () => supervisor.services().every(({ state }) => state !== 'starting')
   await supervisor.waitUntil(haveAllStarted, SERVICES_WAIT_MS, signal)

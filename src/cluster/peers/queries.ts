@@ -66,6 +66,7 @@ interface QueryDeps {
   readonly log: Log
 }
 
+/** Asks and answers through the Serf queries of `deps.serf`. */
 export function peerQueries(deps: QueryDeps): PeerQueries {
   return {
     askBalancers: (call, request) => askBalancers(deps.serf, call, request),

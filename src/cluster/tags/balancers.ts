@@ -9,6 +9,7 @@ export function balancersIn(serf: Pick<Engine, 'members'>): string[] {
     .map(member => member.name)
 }
 
+/** Returns the names of all alive balancers except this node. */
 export function otherBalancers(serf: Pick<Engine, 'members' | 'local'>): string[] {
   const self = serf.local().name
   return balancersIn(serf).filter(name => name !== self)

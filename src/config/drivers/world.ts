@@ -63,6 +63,7 @@ export interface Folder {
   readonly errors: readonly string[]
 }
 
+/** The facts about a file that tell how it is run. */
 export interface FileStart {
   readonly firstLine: string
   readonly isExecutable: boolean

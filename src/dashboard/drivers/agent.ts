@@ -7,6 +7,7 @@ import { printable } from '../words.ts'
 
 const STORED = 'muster-login'
 
+/** The agent has answered with an error. `status` is the HTTP status. */
 export class AgentError extends Error {
   readonly status: number
 

@@ -15,6 +15,7 @@ const ICONS: Record<Headline['harm'], string> = {
   unknown: '<circle cx="8" cy="8" r="5.5" fill="none" stroke="#888" stroke-width="2"/>',
 }
 
+/** Keeps `isVisible` up to date while the user changes tabs. */
 export function followTab(): void {
   const look = () => (isVisible.value = !document.hidden)
   document.addEventListener('visibilitychange', look)

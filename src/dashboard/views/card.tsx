@@ -65,6 +65,7 @@ export function closeCard(): void {
   opener = undefined
 }
 
+/** Shows the details of one server. */
 export function Card({ server, pool }: Subject) {
   const card = useRef<HTMLElement>(null)
   useLayoutEffect(() => {

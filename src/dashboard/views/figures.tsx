@@ -9,6 +9,7 @@ const [WIDTH, HEIGHT] = [120, 28]
 /** The figures "before the trouble" are the mean of this time. It ends early, because a slow server is found late. */
 const BEFORE_MS = { from: 90_000, to: 30_000 }
 
+/** Shows the figures of the traffic. */
 export function Figures() {
   const { node, balancers = [] } = report.value ?? {}
   return (

@@ -11,6 +11,7 @@ const ROUTES_SHOWN = 8
 /** `muster doctor` warns of a certificate from this time on, too. */
 const CERTIFICATE_WARNING_MS = 14 * DAY_MS
 
+/** Lists the drains, restarts and deploys that run. */
 export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
   return (
     <section class="jobs">
@@ -28,6 +29,7 @@ export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
   )
 }
 
+/** Lists the last changes that match the search term. */
 export function Changes({ changes }: { changes: readonly ReportChange[] }) {
   const found = changes.filter(({ what, why, who }) => isFound(what, why, who))
   const [shown, more] = useFirst(found, CHANGES_SHOWN)

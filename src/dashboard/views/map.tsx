@@ -22,6 +22,7 @@ interface Box {
   readonly y: number
 }
 
+/** Draws the way of requests: addresses, balancers, pools. */
 export function TrafficMap({ report: { addresses, balancers, pools } }: { report: HealthReport }) {
   const map = useRef<HTMLElement>(null)
   const places = useSignal<Places | undefined>(undefined)

@@ -12,6 +12,7 @@ export const SHAPES = {
   change: 'M8 4l4 4-4 4-4-4z',
 }
 
+/** Shows a state as a shape, so that nobody needs the colour. */
 export function Mark({ shape }: { shape: keyof typeof SHAPES }) {
   return (
     <svg class={`mark ${shape}`} width="16" height="16" aria-hidden="true">

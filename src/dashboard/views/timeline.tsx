@@ -25,6 +25,7 @@ const scale = computed(() => {
   return SCALES.find(({ spanMs }) => endMs.value - Math.min(...oldest) < spanMs) ?? WHOLE
 })
 
+/** Lets the user choose an earlier time for the whole page. */
 export function Timeline() {
   const atMs = wantedMs.value
   const time = clock(atMs ?? nowMs.value, nowMs.value)

@@ -6,6 +6,7 @@ import type { Layout } from '../plan/layout.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type Command, commandLine } from '../runtime/commands.ts'
 
+/** A change in HAProxy or in its file that Muster did not make. */
 export interface DriftReport {
   /** The changed subject, for example `web/slot1 (web-1)` or `HAProxy's file`. */
   readonly what: string

@@ -5,6 +5,7 @@ import { RuntimeSocketError } from '../config/errors.ts'
 /** The pause between checks of the file. Each check runs `haproxy -c`, which takes 30 ms. */
 const CHECK_SPACING_MS = 2_000
 
+/** Tells whether an error means that nobody listens on HAProxy's socket. */
 export function isNotRunning(failure: unknown): boolean {
   if (!(failure instanceof RuntimeSocketError)) return false
   const code = (failure.cause as NodeJS.ErrnoException | undefined)?.code

@@ -2,6 +2,7 @@ import type { Clock } from '../../base/index.ts'
 import type { Reason, Server, TargetState } from '../../pool/index.ts'
 import type { Change } from '../plan/change.ts'
 
+/** An event that has led to a pass. The receipt lists it. */
 export interface Cause {
   /** For example `member-update`, `muster apply` or `found changed by somebody else`. */
   readonly what: string
@@ -31,6 +32,7 @@ interface ServerChange {
   readonly reason: Reason
 }
 
+/** The actor and the events behind a change, for its receipt. */
 export interface Author {
   /** `muster` itself, or who asked for the change: `operator`, `SIGHUP`, `watch`. */
   readonly actor: string

@@ -197,6 +197,7 @@ function ipv6BindsOf(bind: string, { hasIpv6, frontends }: BalancerConfig): stri
   return isTaken ? [] : [`[::]:${port} v6only${parameters}`]
 }
 
+/** Returns ` crt PATH` for each path, for a `bind` line. */
 export function crtOptions(paths: readonly string[]): string {
   return paths.map(path => ` crt ${path}`).join('')
 }

@@ -10,6 +10,7 @@ export interface HaproxyProblem {
   readonly message: string
 }
 
+/** Turns anything that was thrown into a code and a message. */
 export function problemOf(failure: unknown): HaproxyProblem {
   const code = (failure as { readonly code?: unknown } | undefined)?.code
   return { code: typeof code === 'string' ? code : '', message: messageOf(failure) }
@@ -34,6 +35,7 @@ export class HaproxyTooOldError extends MusterError {
   }
 }
 
+/** HAProxy's check has refused the new file. The previous one stays in force. */
 export class ConfigRefusedError extends MusterError {
   readonly code = 'BALANCER_CONFIG_REFUSED'
   /** @param message HAProxy's error message */
@@ -92,6 +94,7 @@ export class BindError extends MusterError {
   }
 }
 
+/** The operator has confirmed a plan, but the files or HAProxy have changed since. Nothing was done. */
 export class PlanStaleError extends MusterError {
   readonly code = 'BALANCER_PLAN_STALE'
   constructor(id: string) {

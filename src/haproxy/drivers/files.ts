@@ -70,6 +70,7 @@ async function textOf(file: FileHandle): Promise<string> {
   )
 }
 
+/** Reads a file that HAProxy's configuration refers to. Kind `other`: only a reload can apply a change of it. */
 export function attachmentOf(kind: Reference['kind'], text: string): Attachment {
   const other: Attachment = { kind: 'other', digest: digestOf(text) }
   const isCut = text.length > BYTES_MAX // `textOf` has added a line

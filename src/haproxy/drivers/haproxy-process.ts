@@ -22,12 +22,14 @@ import {
 import { askMaster } from './runtime-socket.ts'
 import { numberIn } from '../runtime/commands.ts'
 
+/** An installed program `haproxy`. */
 export interface Haproxy {
   readonly path: string
   /** For example `2.6.12-1+deb12u4`. */
   readonly version: string
 }
 
+/** HAProxy's master and its workers. */
 export interface Processes {
   readonly masterPid: number
   /** Number of failed reloads since the last successful one. */

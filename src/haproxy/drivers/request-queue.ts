@@ -27,6 +27,7 @@ export interface QueuedPool {
   readonly forwardLimits: ForwardLimits | undefined
 }
 
+/** Returns the pools whose requests wait while there is no server. */
 export function queuedPools(config: BalancerConfig): QueuedPool[] {
   return Object.entries(config.pools).flatMap(([name, pool]) => {
     const { hold, timeouts } = pool

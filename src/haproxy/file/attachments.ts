@@ -30,6 +30,7 @@ interface Certificate {
 /** Maps the path of each file to its content. */
 export type Attachments = ReadonlyMap<string, Attachment>
 
+/** A command for HAProxy's socket that changes a loaded file without a reload. */
 export type AttachmentCommand =
   | {
       readonly kind: 'add map' | 'set map'
@@ -135,6 +136,7 @@ export function parseEntries(kind: 'map' | 'acl', text: string): Attachment | un
   return { kind, entries }
 }
 
+/** Tells whether a path is safe as one word of a command for HAProxy's socket. */
 export function fitsInCommand(path: string): boolean {
   return COMMAND_WORD.test(path)
 }
@@ -152,6 +154,7 @@ export function parseShown(kind: 'map' | 'acl' | 'certificate', reply: string): 
   return parseEntries(kind, rows.map(row => row.replace(/^0x[0-9a-f]+ /, '')).join('\n'))
 }
 
+/** Returns a text to compare certificates: the SHA-1 in lower case, and the number of issuers in the chain. */
 export function fingerprintOf(sha1: string, issuers: number): string {
   return sha1.replaceAll(':', '').toLowerCase() + (issuers === 0 ? '' : ` +${issuers}`)
 }

@@ -37,6 +37,7 @@ export interface Section {
   readonly cookieKey: string | undefined
 }
 
+/** The parsed sections of HAProxy's file, in their order. */
 export type Structure = readonly Section[]
 
 /** The title for lines above every section: conditions, or lines that HAProxy refuses. */
@@ -368,6 +369,7 @@ const QUOTING = /["'\\]/
 const SPAN = /(?:"(?:\\.?|[^"\\])*(?:"|$)|'[^']*(?:'|$)|\\.?|[^ \t"'\\#])+|#/gs
 const NEEDLESS_QUOTES = /^(?:"[^"'\\$# \t\r]*"|'[^"'\\$# \t\r]*')$/
 
+/** Removes the quotes from a word of HAProxy's file. Backslashes stay. */
 export function unquoted(span: string): string {
   return span.replace(/"((?:\\.?|[^"\\])*)"?|'([^']*)'?/gs, '$1$2')
 }

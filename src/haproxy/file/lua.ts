@@ -1,5 +1,6 @@
 import { type BalancerConfig, luaPath, ONLY_DOOR_CONNECTIONS } from '../config/config.ts'
 
+/** Returns the lines of the section `global` that load Muster's Lua script. */
 export function luaLines(config: BalancerConfig): string[] {
   return [
     '.if !feature(LUA)',

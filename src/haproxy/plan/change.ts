@@ -103,6 +103,7 @@ export function linesOf(planned: Plan): string[] {
   return commandsOf(planned).map(commandLine)
 }
 
+/** Hashes a change. The same id means the same file and the same commands. */
 export function idOf({ text, plan: planned }: Change): string {
   const reasons = planned.kind === 'reload' ? planned.reasons : []
   const commands = commandsOf(planned).map(command => [commandLine(command), payloadOf(command) ?? ''])

@@ -10,6 +10,7 @@ import { templateData } from '../file/data.ts'
 import type { Render } from '../file/template.ts'
 import { StaticServers } from './static-servers.ts'
 
+/** A configuration with its compiled template. */
 export interface CompiledConfig {
   readonly config: BalancerConfig
   readonly render: Render

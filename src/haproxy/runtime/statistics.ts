@@ -25,6 +25,7 @@ export function parseStatistics(csv: string): ServerStatistics[] {
     .map(statisticsOf)
 }
 
+/** Reads the answer to `show stat`. The keys are `backend/server`. */
 export function statisticsByServer(csv: string): Map<string, ServerStatistics> {
   return new Map(parseStatistics(csv).map(server => [`${server.backend}/${server.server}`, server]))
 }
@@ -35,6 +36,7 @@ export type BackendCounters = Readonly<ReturnType<typeof countersOf>>
 /** Shows all backends, without their servers. */
 export const SHOW_BACKENDS = 'show stat -1 2 -1'
 
+/** Reads the counters from the answer to `show stat`. */
 export function parseBackends(csv: string): BackendCounters[] {
   return statRows(csv).map(countersOf)
 }
@@ -71,6 +73,7 @@ export function sessionsOn(server: ServerStatistics | undefined): number {
   return server === undefined ? 0 : server.traffic.sessions + server.traffic.queued
 }
 
+/** Adds the figures in the answer to `show stat` to the servers. The keys are `backend/server`. */
 export function addStatistics(servers: Map<string, ObservedServer>, stat: string): void {
   for (const [key, found] of statisticsByServer(stat)) {
     const server = servers.get(key)
@@ -173,6 +176,7 @@ export interface Visitor {
   readonly forwarded: number
 }
 
+/** Reads the answer to `show table`. */
 export function parseVisitors(table: string): Visitor[] {
   const rows = table.matchAll(/ key=(?:::ffff:)?(\S+) (.*)/g)
   return [...rows].map(([, address = '', data = '']) => ({

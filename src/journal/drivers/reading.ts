@@ -5,6 +5,7 @@ import { type JournalPage, type JournalQuery, PageBuilder } from '../query.ts'
 import type { LastAgentEvent, AnyRecord, PoolServer, SnapshotRecord } from '../records.ts'
 import { linesIn, type Segment } from './segments.ts'
 
+/** The servers of all pools at an earlier time, as the journal tells them. */
 export interface PastPools {
   readonly servers: readonly PoolServer[]
   readonly agent: LastAgentEvent | undefined

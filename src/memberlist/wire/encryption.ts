@@ -28,6 +28,7 @@ export function encryptPayload(
 /** No key could decrypt the payload. It was encrypted with an unknown key, or not at all. */
 export class UndecryptableError extends CodecError {}
 
+/** Tells whether the error or one of its causes says that no key fits. */
 export function isUndecryptable(thrown: unknown): boolean {
   for (let error = thrown; error instanceof Error; error = error.cause)
     if (error instanceof UndecryptableError) return true

@@ -44,6 +44,7 @@ export function distanceS(a: Coordinate, b: Coordinate): number {
   return Math.trunc((adjusted > 0 ? adjusted : unadjusted) * NANOS_PER_S) / NANOS_PER_S
 }
 
+/** Estimates the round trip time in seconds, without the adjustments of both nodes (Vivaldi). */
 export function unadjustedDistanceS(a: Coordinate, b: Coordinate): number {
   return lengthOf(difference(a.vec, b.vec)) + a.height + b.height
 }

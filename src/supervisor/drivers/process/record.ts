@@ -45,6 +45,7 @@ export interface ProcessRecord extends ProcessIdentity {
 /** The pause before the next try after a failed write, for example on a full disk. */
 const RETRY_MS = 5_000
 
+/** The file from which the next agent learns about a running service. */
 export class RecordFile {
   readonly #path: string
   readonly #owner: Owner
@@ -153,6 +154,7 @@ export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): Servic
   return { ...placeholder, ...serves, stop }
 }
 
+/** Checks the text of a record. @returns undefined if it is damaged */
 export function parseRecord(text: string): ProcessRecord | undefined {
   let value: unknown
   try {
