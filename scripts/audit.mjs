@@ -6,13 +6,13 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 
-const licenses = readFileSync('dist/licenses.txt', 'utf8')
-const bundled = new Set([...licenses.matchAll(/^(\S+) \d+\.\d+\.\d+\S*: /gm)].map(([, name]) => name))
+const { components } = JSON.parse(readFileSync('dist/sbom.cdx.json', 'utf8'))
+const bundled = new Set(components.map(({ name }) => name))
 const { stdout, stderr } = spawnSync('npm', ['audit', '--json', '--include=dev'], { encoding: 'utf8' })
 const { vulnerabilities, message = stderr } = JSON.parse(stdout || '{}')
 if (vulnerabilities === undefined || bundled.size === 0) {
   console.error(
-    `muster: nothing was checked: ${bundled.size === 0 ? 'dist/licenses.txt lists no package' : message}`,
+    `muster: nothing was checked: ${bundled.size === 0 ? 'dist/sbom.cdx.json lists no package' : message}`,
   )
   process.exit(2)
 }

@@ -50,17 +50,38 @@ const inAscii = {
 }
 const escaped = unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
 
-/** Their licenses ask for this: the text must be in every copy. */
-function licensesOf(modules) {
-  const packages = modules.flatMap(
+/** The directories of the packages that these modules come from. */
+function packagesOf(modules) {
+  const directories = modules.flatMap(
     path => /^.*\/node_modules\/(?:@[^/]+\/)?[^/]+(?=\/)/.exec(path) ?? [],
   )
-  const texts = [...new Set(packages)].sort().map(directory => {
+  return [...new Set(directories)].sort()
+}
+const manifestIn = directory => JSON.parse(readFileSync(`${directory}/package.json`, 'utf8'))
+
+/** Their licenses ask for this: the text must be in every copy. */
+function licensesOf(packages) {
+  const texts = packages.map(directory => {
     const file = readdirSync(directory).find(name => /^licen[cs]e/i.test(name))
-    const { name, version, license } = JSON.parse(readFileSync(`${directory}/package.json`, 'utf8'))
+    const { name, version, license } = manifestIn(directory)
     return `${name} ${version}: ${license}\n\n${file ? readFileSync(`${directory}/${file}`, 'utf8') : ''}`
   })
   return texts.join(`\n${'-'.repeat(80)}\n\n`)
+}
+
+/** Lists the bundled packages as CycloneDX. Scanners cannot find them, because the bundle has no package.json of them. */
+function sbomOf(packages) {
+  const componentIn = directory => {
+    const { name, version, license } = manifestIn(directory)
+    const purl = `pkg:npm/${name.replace('@', '%40')}@${version}`
+    const licenses = typeof license === 'string' ? [{ expression: license }] : undefined
+    return { type: 'library', 'bom-ref': purl, name, version, purl, licenses }
+  }
+  const libraries = packages.map(componentIn)
+  const components = [...new Map(libraries.map(library => [library.purl, library])).values()] // npm may install one twice
+  const { name, version } = manifestIn('.')
+  const metadata = { component: { type: 'application', name, version } }
+  return `${JSON.stringify({ bomFormat: 'CycloneDX', specVersion: '1.6', version: 1, metadata, components }, undefined, 2)}\n`
 }
 
 const PAGE_BYTES_MAX = 40_000
@@ -112,7 +133,9 @@ const { output } = await bundle.write({
 await bundle.close()
 const pageModules = await buildPage(`${fresh}/page.html.br`)
 const modules = [...output.flatMap(({ moduleIds = [] }) => moduleIds), ...pageModules]
-writeFileSync(`${fresh}/licenses.txt`, licensesOf(modules))
+const packages = packagesOf(modules)
+writeFileSync(`${fresh}/licenses.txt`, licensesOf(packages))
+writeFileSync(`${fresh}/sbom.cdx.json`, sbomOf(packages))
 if (process.argv.includes('--types')) {
   const options = [
     '--noEmit',

@@ -1,10 +1,12 @@
-// node scripts/package.mjs [DIRECTORY]        (npm run package)
+// node scripts/package.mjs [DIRECTORY [ARCH…]]        (npm run package)
 //
-// Makes two files in DIRECTORY, by default dist-packages:
-//   muster-VERSION.tgz        runs with any Node from 20.19 on: npm install -g FILE, or unpack it
-//   muster_VERSION_ARCH.deb   brings its own Node, for Debian 12 and newer: apt install ./FILE
+// Makes these files in DIRECTORY, by default dist-packages. ARCH is amd64 and arm64, unless it is given.
+//   muster-VERSION.tgz             runs with any Node from 20.19 on: npm install -g FILE, or unpack it
+//   muster_VERSION_ARCH.deb        brings its own Node, for Debian 12 and newer: apt install ./FILE
+//   muster_VERSION_ARCH.cdx.json   lists all that this Debian package has of others (an SBOM in CycloneDX)
 // The Debian package has the tarball's files in /usr/lib/muster. What else it needs is in packaging/.
 import { execFileSync } from 'node:child_process'
+import { hash } from 'node:crypto'
 import {
   chmodSync,
   mkdirSync,
@@ -19,7 +21,36 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 
-const OUT = process.argv[2] ?? 'dist-packages'
+/** The names of Node and of GNU for each architecture of Debian. */
+const ARCHITECTURES = {
+  amd64: { node: 'x64', gnu: 'x86_64-linux-gnu' },
+  arm64: { node: 'arm64', gnu: 'aarch64-linux-gnu' },
+}
+/** The libraries inside Node that have security advisories of their own, as `process.versions` names them. */
+const INSIDE_NODE = [
+  'ada',
+  'ares',
+  'brotli',
+  'icu',
+  'llhttp',
+  'nghttp2',
+  'openssl',
+  'sqlite',
+  'undici',
+  'uv',
+  'v8',
+  'zlib',
+  'zstd',
+]
+
+const [OUT = 'dist-packages', ...given] = process.argv.slice(2)
+const architectures = given.length > 0 ? given : Object.keys(ARCHITECTURES)
+const unknown = architectures.find(name => !Object.hasOwn(ARCHITECTURES, name))
+if (unknown !== undefined) {
+  console.error(`muster: no package was made: "${unknown}" is not amd64 or arm64`)
+  process.exit(2)
+}
+const { version } = JSON.parse(readFileSync('package.json', 'utf8'))
 
 process.umask(0o022)
 const root = mkdtempSync(join(tmpdir(), 'muster-package-'))
@@ -67,8 +98,6 @@ const tarball = join(OUT, run('npm', 'pack', '--silent', '--pack-destination', O
 mkdirSync(lib, { recursive: true })
 run('tar', '-xzf', tarball, '-C', lib, '--strip-components=1')
 
-const node = run(process.execPath, 'scripts/packaged-node.mjs').trim()
-run('strip', join(node, 'bin/node'), '-o', join(lib, 'node')) // without symbols for debuggers, 18 of 127 MB
 const program = readFileSync(join(lib, 'bin/muster'), 'utf8')
 write(join(lib, 'bin/muster'), program.replace(/^#!.*/, '#!/usr/lib/muster/node'), 0o755)
 mkdirSync(join(root, 'usr/bin'))
@@ -78,8 +107,6 @@ mkdirSync(doc, { recursive: true })
 for (const name of ['README.md', 'SECURITY.md', 'CHANGELOG.md', 'docs'])
   renameSync(join(lib, name), join(doc, name))
 write(join(doc, 'examples/muster.yaml'), readFileSync('packaging/muster.yaml'))
-const licenses = ['packaging/copyright', join(lib, 'dist/licenses.txt'), join(node, 'LICENSE')]
-write(join(doc, 'copyright'), licenses.map(path => readFileSync(path, 'utf8')).join('\n'))
 
 const share = join(root, 'usr/share')
 write(join(share, 'man/man8/muster.8.gz'), gzipSync(manual(), { level: 9 }))
@@ -91,16 +118,60 @@ write(
   readFileSync('examples/service-managers/muster.service'),
 )
 
-const architecture = run('dpkg', '--print-architecture').trim()
-const { version } = JSON.parse(readFileSync('package.json', 'utf8'))
-const [size] = run('du', '-sk', root).split('\t')
-const control = readFileSync('packaging/control', 'utf8')
-  .replace('VERSION', version)
-  .replace('ARCHITECTURE', architecture)
-  .replace('SIZE', size)
-write(join(root, 'DEBIAN/control'), control)
 for (const name of ['postinst', 'prerm', 'postrm'])
   write(join(root, 'DEBIAN', name), readFileSync(join('packaging', name)), 0o755)
-const deb = join(OUT, `muster_${version}_${architecture}.deb`)
-run('dpkg-deb', '--root-owner-group', '--build', root, deb)
-console.log(`${tarball}\n${deb}`)
+
+console.log(tarball)
+for (const architecture of architectures) makeDebianPackage(architecture)
+
+/** Adds Node, the only part that differs between architectures, and packs the whole. */
+function makeDebianPackage(architecture) {
+  const names = ARCHITECTURES[architecture]
+  const node = packagedNode(names.node)
+  // Without symbols for debuggers, which are 18 of 127 MB.
+  run(`${names.gnu}-strip`, join(node, 'bin/node'), '-o', join(lib, 'node'))
+  const licenses = ['packaging/copyright', join(lib, 'dist/licenses.txt'), join(node, 'LICENSE')]
+  write(join(doc, 'copyright'), licenses.map(path => readFileSync(path, 'utf8')).join('\n'))
+  const base = join(OUT, `muster_${version}_${architecture}`)
+  const sbom = sbomOf(architecture)
+  for (const path of [join(doc, 'sbom.cdx.json'), `${base}.cdx.json`]) write(path, sbom)
+  const [size] = run('du', '-sk', join(root, 'usr')).split('\t')
+  const control = readFileSync('packaging/control', 'utf8')
+    .replace('VERSION', version)
+    .replace('ARCHITECTURE', architecture)
+    .replace('SIZE', size)
+  write(join(root, 'DEBIAN/control'), control)
+  run('dpkg-deb', '--root-owner-group', '--build', root, `${base}.deb`)
+  console.log(`${base}.deb\n${base}.cdx.json`)
+}
+
+function packagedNode(arch) {
+  return run(process.execPath, 'scripts/packaged-node.mjs', arch).trim()
+}
+
+/** The build's list of bundled packages, with the Node that is in the package now. */
+function sbomOf(architecture) {
+  const sbom = JSON.parse(readFileSync(join(lib, 'dist/sbom.cdx.json'), 'utf8'))
+  sbom.metadata.component.purl = `pkg:generic/muster@${version}?arch=${architecture}`
+  // Only this machine's Node can be asked. The other one is built from the same source.
+  const versions = JSON.parse(
+    run(join(packagedNode(process.arch), 'bin/node'), '-p', 'JSON.stringify(process.versions)'),
+  )
+  const purl = `pkg:generic/node@${versions.node}?arch=${architecture}`
+  sbom.components.push({
+    type: 'application',
+    'bom-ref': purl,
+    name: 'node',
+    version: versions.node,
+    purl,
+    cpe: `cpe:2.3:a:nodejs:node.js:${versions.node}:*:*:*:*:*:*:*`,
+    licenses: [{ expression: 'MIT' }],
+    hashes: [{ alg: 'SHA-256', content: hash('sha256', readFileSync(join(lib, 'node'))) }],
+    components: INSIDE_NODE.filter(name => versions[name]).map(name => ({
+      type: 'library',
+      name,
+      version: versions[name],
+    })),
+  })
+  return `${JSON.stringify(sbom, undefined, 2)}\n`
+}

@@ -16,7 +16,7 @@ if [ -z "${SITE_FILES:-}" ]; then
   trap 'exit 130' INT
   trap 'exit 143' TERM HUP
   say 'making the package'
-  DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$SITE_FILES" >/dev/null
+  DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$SITE_FILES" "$(dpkg --print-architecture)" >/dev/null
   mv "$SITE_FILES"/*.deb "$SITE_FILES/muster.deb"
   need_root bookworm
   # The machines have no network outside, so apt gets here what it will install there.

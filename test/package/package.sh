@@ -19,7 +19,7 @@ trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
 say 'making the package'
-DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$files" >/dev/null
+DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$files" "$(dpkg --print-architecture)" >/dev/null
 mv "$files"/*.deb "$files/muster.deb"
 cp packaging/test.sh "$files"
 
