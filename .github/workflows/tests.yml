@@ -1,0 +1,66 @@
+# This workflow has not run on GitHub yet. Only actionlint has checked it.
+name: tests
+
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  # As an ordinary user, without HAProxy and Serf: this shows a test that lacks the tag `system`.
+  unit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - run: npm run test:unit
+
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - run: npm ci
+      - run: npm run audit
+
+  # In Debian 12, because the recorded outputs are those of its Serf. The tests make namespaces, and start Docker engines.
+  real-parts:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test"]' || '["test", "test:slow", "test:package"]') }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: node:20-bookworm
+      options: --privileged --init
+      volumes:
+        - /var/tmp # Docker cannot keep its layers on the container's own file system
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the upgrade test builds the newest tag
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: npm run "$SUITE"
+        env:
+          SUITE: ${{ matrix.suite }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-logs-${{ strategy.job-index }}
+          path: test-logs
