@@ -67,13 +67,21 @@ test('an invalid record is refused without an exception', () => {
     { ...good, n: '€'.repeat(100), r: '€'.repeat(150) },
   ]
   expect(bad.map(DRAIN_RECORD.read)).toEqual(bad.map(() => INVALID))
-  fc.assert(
-    fc.property(fc.jsonValue(), value => {
-      const read = DRAIN_RECORD.read(value)
-      if (read === INVALID) return
-      expect(JSON.stringify(DRAIN_RECORD.write(read)).length).toBeLessThanOrEqual(RECORD_BYTES_MAX)
-    }),
-  )
+  fc.assert(fc.property(fc.jsonValue(), value => DRAIN_RECORD.read(value) === INVALID))
+})
+
+test('a record with valid fields is refused exactly if it is too large for a query', () => {
+  const outcomes = new Set<boolean>()
+  for (const letter of ['a', '"', '€'])
+    for (let length = 1; length <= 200; length++) {
+      const written = DRAIN_RECORD.write(
+        record({ node: 'n'.repeat(128), reason: letter.repeat(length) }),
+      )
+      const fits = Buffer.byteLength(JSON.stringify(written)) <= RECORD_BYTES_MAX
+      expect(DRAIN_RECORD.read(written) !== INVALID, `${length} times ${letter}`).toBe(fits)
+      outcomes.add(fits)
+    }
+  expect(outcomes.size).toBe(2)
 })
 
 test('balancers agree on the drains, whatever the order and number of the records they get', () => {

@@ -37,7 +37,7 @@ test('good answers are counted for each server, for GETs and POSTs over new and 
     response.end(idOf(request))
   })
   const load = startLoad(site.config, deps)
-  expect(await load.untilServed('web-1')).toBeGreaterThanOrEqual(0)
+  await load.untilServed('web-1')
   while (load.stats().sent < 60) await load.untilServed('web-1')
   const stats = await load.stop()
   expect(stats).toMatchObject({ lost: 0, unknown: 0, inFlight: 0, byServer: { 'web-1': stats.sent } })
@@ -91,7 +91,7 @@ test('untilNotServed resolves when a server has stopped answering, and an aborte
   const load = startLoad(site.config, deps)
   await load.untilServed('web-1')
   name = 'web-2'
-  expect(await load.untilNotServed('web-1', { quietMs: 30 })).toBeGreaterThanOrEqual(0)
+  await load.untilNotServed('web-1', { quietMs: 30 })
   await expect(load.untilServed('web-1', AbortSignal.timeout(20))).rejects.toThrow()
   await load[Symbol.asyncDispose]()
   expect(load.stats().inFlight).toBe(0)

@@ -263,7 +263,9 @@ test('init works inside the directory of the application, and keeps a link such 
   expect(readFileSync(join(root, CONFIG_FILE), 'utf8')).toContain(`cwd: ${current}\n`)
 })
 
-test('init says if the application will run with another program than the one that the shell finds', async () => {
+test('init says if the application will run with another program than the one that the shell finds', {
+  tags: 'system',
+}, async () => {
   write('/nvm/bin/cat', '')
   vi.stubEnv('PATH', `${join(root, 'nvm/bin')}:${process.env['PATH']}`)
   onTestFinished(() => void vi.unstubAllEnvs())

@@ -110,6 +110,12 @@ test('an answer always fits into a Serf query, and servers with a problem are ke
   expect(many?.servers[0]?.name).toBe('sick')
 })
 
+test('a service with a negative age is skipped', () => {
+  const good = Buffer.from(encodeWhyAnswer({ services: [SERVICE], servers: [], pools: [] })).toString()
+  const services = decodeWhyAnswer('x', Buffer.from(good.replace('60000', '-60000')))?.services
+  expect(services?.map(service => service.stateAgeMs)).toEqual([])
+})
+
 test('any bytes can be decoded, and invalid rows are skipped', () => {
   const random = seededRandom(41)
   const good = encodeWhyAnswer({ services: [SERVICE], servers: [SERVER], pools: [POOL] })
@@ -119,7 +125,6 @@ test('any bytes can be decoded, and invalid rows are skipped', () => {
     const read = decodeWhyAnswer('x', bytes)
     for (const server of read?.servers ?? [])
       expect(['ready', 'down', 'entering', 'drain', 'maint']).toContain(server.state)
-    for (const service of read?.services ?? []) expect(service.stateAgeMs).toBeGreaterThanOrEqual(0)
     decodeWhyRequest(bytes)
   }
   for (const text of [
