@@ -111,12 +111,12 @@ export function isCertificateMessage(warning: Warning | undefined): warning is C
   return warning?.code.startsWith('certificate-') === true
 }
 
-/** A balancer does not take a site or a server that labels or tags of a member ask for. */
+/** A balancer does not take a route or a server that labels or tags of a member ask for. */
 export type GuestRefusal = { readonly member: string } & (
-  | ({ readonly container: string; readonly site: string } & (
+  | ({ readonly container: string; readonly route: string } & (
       | { readonly code: 'host-not-listed' | 'host-closed'; readonly host: string }
-      | { readonly code: 'site-taken'; readonly first: string; readonly firstMember: string }
-      | { readonly code: 'site-refused'; readonly problem: string }
+      | { readonly code: 'route-taken'; readonly first: string; readonly firstMember: string }
+      | { readonly code: 'route-refused'; readonly problem: string }
     ))
   | {
       readonly code: 'pool-closed' | 'pool-without-ring' | 'server-is-frontend'
@@ -129,7 +129,7 @@ export type GuestRefusal = { readonly member: string } & (
 
 /** True if a balancer has refused labels or tags of a member. */
 export function isGuestRefusal(warning: Warning | undefined): warning is GuestRefusal {
-  return warning !== undefined && 'member' in warning && ('site' in warning || 'server' in warning)
+  return warning !== undefined && 'member' in warning && ('route' in warning || 'server' in warning)
 }
 
 /** A problem with a list from which a pool takes servers, such as a file. */
@@ -193,7 +193,7 @@ export type Warning =
   /** Labels of a container that have no effect, or not the wanted one. */
   | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
   /** Containers ask for host names, and other balancers cannot ask this agent for them. */
-  | { readonly code: 'sites-without-key' }
+  | { readonly code: 'routes-without-key' }
   /** The disk of `state_dir` has no space for services, and perhaps none for root. */
   | { readonly code: 'disk-full'; readonly path: string }
   /** The engine does not tell which containers run. */

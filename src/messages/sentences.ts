@@ -147,14 +147,14 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'rolled-back': ({ generation }) =>
     say`an operator went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
   'container-labels': ({ container, problems }) => say`container ${container}: ${problems}`,
-  'host-not-listed': ({ container, member, site, host }) =>
-    say`container ${container} on ${member} gets no requests for ${site}, because labels may not take this name. To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,
-  'host-closed': ({ container, member, site, host }) =>
-    say`container ${container} on ${member} gets no requests for ${site}, because the balancer's muster.yaml uses this name itself. To give it to labels, add ${quoteLine(host)} to balancer.labels.hosts there`,
-  'site-taken': ({ container, member, site, first, firstMember }) =>
-    say`container ${container} on ${member} gets no requests for ${site}, because container ${first} on ${firstMember} has claimed the name first. Remove one of the two. Replicas need the same rules, and another path of the name needs the same host`,
-  'site-refused': ({ container, member, site, problem }) =>
-    say`container ${container} on ${member} gets no requests for ${site}: ${problem}. All other sites work`,
+  'host-not-listed': ({ container, member, route, host }) =>
+    say`container ${container} on ${member} gets no requests for ${route}, because labels may not take this name. To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,
+  'host-closed': ({ container, member, route, host }) =>
+    say`container ${container} on ${member} gets no requests for ${route}, because the balancer's muster.yaml uses this name itself. To give it to labels, add ${quoteLine(host)} to balancer.labels.hosts there`,
+  'route-taken': ({ container, member, route, first, firstMember }) =>
+    say`container ${container} on ${member} gets no requests for ${route}, because container ${first} on ${firstMember} has claimed the name first. Remove one of the two. Replicas need the same rules, and another path of the name needs the same host`,
+  'route-refused': ({ container, member, route, problem }) =>
+    say`container ${container} on ${member} gets no requests for ${route}: ${problem}. All other sites work`,
   'pool-closed': ({ address, member, pool }) =>
     say`the container at ${address} on ${member} gets no requests, because pool ${pool} is closed to labels. To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
   'pool-without-ring': ({ server, pool }) =>
@@ -173,7 +173,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`gossip on ${address} has no ring key, so everybody who reaches this port can join, and get requests of the site; ${MAKE_KEY} (in a container: MUSTER_CLUSTER_ENCRYPT)`,
   'stranger-packets': ({ ip }) =>
     say`${ip} sends packets that this node cannot read, and they have no effect. If it is a host of yours, it ${OTHER_KEY}`,
-  'sites-without-key': `host names in labels of containers count only for the balancer of this host, because agents ask each other only with a ring key; ${MAKE_KEY}`,
+  'routes-without-key': `host names in labels of containers count only for the balancer of this host, because agents ask each other only with a ring key; ${MAKE_KEY}`,
   'disk-full': ({ path }) =>
     say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
   'containers-unseen': ({ problem }) =>

@@ -122,7 +122,7 @@ function nameIn(warning: Warning): string | undefined {
   if (warning.code === 'key-mismatch') return warning.member ?? warning.ip
   if (warning.code === 'stranger-packets') return warning.ip
   if (isCertificateMessage(warning)) return warning.name
-  if (isGuestRefusal(warning)) return 'site' in warning ? warning.site : warning.server
+  if (isGuestRefusal(warning)) return 'route' in warning ? warning.route : warning.server
   if (warning.code === 'requests-fail' || warning.code === 'requests-queue' || 'requests' in warning)
     return warning.pool
   if ('list' in warning) return warning.pool

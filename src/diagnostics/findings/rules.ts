@@ -225,7 +225,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
   ...LIST_RULES,
   ['guest-refused', c => isGuestRefusal(c.warning)],
-  ['container-labels', hasWarning('container-labels', 'sites-without-key')],
+  ['container-labels', hasWarning('container-labels', 'routes-without-key')],
   ['stranger-packets', hasWarning('stranger-packets')],
   ['rpc-open', hasWarning('rpc-open')],
   ['no-ring-key', hasWarning('no-ring-key')],

@@ -70,7 +70,7 @@ export function routeWarnings(
 ): Warning[] {
   const hasRoutes = (containers?.publishedRoutes()?.length ?? 0) > 0
   return hasRoutes && !hasRingKey && otherBalancers(serf).length > 0
-    ? [{ code: 'sites-without-key' }]
+    ? [{ code: 'routes-without-key' }]
     : []
 }
 

@@ -63,20 +63,20 @@ export function admit<T extends BalancerSettings>(own: T, guests: Guests): Admis
         (!pools.has(pool) && !owners.hasRoomFor(claim) ? TOO_MANY : undefined)
       if (routes === undefined)
         refusals.push({
-          code: 'site-refused',
+          code: 'route-refused',
           member,
           container,
-          site: 'its site',
+          route: 'its site',
           problem: NOT_OF_LABELS,
         })
       for (const route of routes ?? []) {
-        const who = { member, container, site: keyOf(route) }
+        const who = { member, container, route: keyOf(route) }
         const code = names.refusalOf(route.host, member)
         const first = owners.rivalOf(route, replicas)
         if (code !== undefined) refusals.push({ code, ...who, host: route.host })
         else if (first !== undefined && pool !== '')
           refusals.push({
-            code: 'site-taken',
+            code: 'route-taken',
             ...who,
             first: first.container,
             firstMember: first.member,
@@ -86,7 +86,7 @@ export function admit<T extends BalancerSettings>(own: T, guests: Guests): Admis
           if (!pools.has(pool)) pools.set(pool, { settings, key })
           admitted.add(claim)
         } else {
-          if (problem !== undefined) refusals.push({ code: 'site-refused', ...who, problem })
+          if (problem !== undefined) refusals.push({ code: 'route-refused', ...who, problem })
           if (first === undefined) unserved.push({ ...route, pool: NO_SITE_POOL })
         }
       }
@@ -110,7 +110,7 @@ export function claimKey(claim: RouteClaim): string {
 }
 
 /**
- * Tells whether a server may be in its pool. A site's pool takes only servers of members whose claim is
+ * Tells whether a server may be in its pool. A pool of labels takes only servers of members whose claim is
  * admitted. A pool of `muster.yaml` takes containers with labels only if it is open to them.
  */
 export function isAdmitted(
@@ -211,7 +211,7 @@ function exactness(pattern: string): number {
   return pattern.startsWith('*') ? pattern.length : Number.MAX_SAFE_INTEGER
 }
 
-/** Checks a site with the schema of `muster.yaml`, and adds its defaults. Invalid parts are undefined. */
+/** Checks a claim with the schema of `muster.yaml`, and adds its defaults. Invalid parts are undefined. */
 function complete({ pool, routes, settings }: RouteClaim) {
   const parse = (given: object) =>
     balancer.safeParse({
