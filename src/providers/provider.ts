@@ -23,7 +23,7 @@ export interface Provider {
   configure?(settings: BalancerSettings): void
   /** Learns that HAProxy's checks of a server have begun to fail. */
   doubt?(server: NamedServer): void
-  /** The host names and paths that its servers ask for. The balancer decides which they get, at each `apply`. */
+  /** The host names and paths that its servers ask for. The balancer decides which they get. */
   readonly routes?: RouteSource
 }
 
@@ -41,6 +41,7 @@ export interface ServerList {
   readonly ring?: RingState
 }
 
+/** The facts about members that tell why a server is missing from the list. */
 export interface RingState {
   readonly members: MemberStates
   /** When this node first saw another live member, ms of the clock. Until then, the list lacks their servers. */
@@ -49,6 +50,7 @@ export interface RingState {
   readonly invalidTagCount: number
 }
 
+/** The routes that containers ask for. Whoever changes `claims` must apply the balancer's settings again. */
 export interface RouteSource {
   /** The first claim comes first. */
   readonly claims: readonly RouteClaim[]
@@ -65,6 +67,7 @@ export interface RouteSource {
  */
 export type StartProvider<T> = (from: T, context: PoolContext, scope: Scope) => Promise<Provider>
 
+/** The things that the provider of one pool can use. */
 export interface PoolContext {
   readonly clock: Clock
   readonly log: Log

@@ -381,7 +381,11 @@ export async function startBalancing(
     }),
   )
   const copyDeps = {
-    ...{ clock, log, supervisor, balancer, isLogNew },
+    clock,
+    log,
+    supervisor,
+    balancer,
+    isLogNew,
     target: () => balancing.settings().access_log,
     syslogFacility: config.log.syslog_facility,
     positionPath: join(config.state_dir, 'access-log.copied'),

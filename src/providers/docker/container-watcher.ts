@@ -197,18 +197,22 @@ export class ContainerWatcher {
   }
 
   warnings(): Warning[] {
-    const aboutLabels = this.#found.flatMap(one => {
-      const unready = this.#unready.get(one.id)
+    const aboutLabels = this.#found.flatMap(container => {
+      const unready = this.#unready.get(container.id)
       const problems = [
-        ...one.reading.problems,
-        ...this.#unreachable(one),
+        ...container.reading.problems,
+        ...this.#unreachable(container),
         ...(unready ? [unready] : []),
-        ...(one.isPaused
+        ...(container.isPaused
           ? [{ label: 'paused', problem: 'gets no requests until docker unpause' }]
           : []),
       ]
       if (problems.length === 0) return []
-      return { code: 'container-labels', container: one.name, problems: textOf(problems) } as const
+      return {
+        code: 'container-labels',
+        container: container.name,
+        problems: textOf(problems),
+      } as const
     })
     if (this.#problem === undefined) return aboutLabels
     return [{ code: 'containers-unseen', problem: this.#problem }, ...aboutLabels]
@@ -218,7 +222,7 @@ export class ContainerWatcher {
     if (this.#host.hasBalancer || !isRunning) return []
     const unpublished = servers.filter(({ isPublished }) => !isPublished)
     return [...new Set(unpublished.map(({ port }) => port))].map(port => {
-      const problem = `other hosts cannot reach it, and this one has no balancer. Start the container with -p ${port}`
+      const problem = `other hosts cannot reach it, and this container has no balancer. Start the container with -p ${port}`
       return { label: `port ${port}`, problem }
     })
   }
@@ -238,7 +242,7 @@ export class ContainerWatcher {
     while (!signal.aborted) {
       // Docker tells some events, such as `unpause`, before its list shows them.
       const isAfterEvent = this.#wake.signal.aborted
-      this.#wake = new AbortController() // an event during `#look` makes one more
+      this.#wake = new AbortController() // an event during `#look` makes container more
       const woken = AbortSignal.any([signal, this.#wake.signal])
       if (await this.#look(signal)) await this.#probeAll(signal)
       this.#firstLook.resolve()
@@ -278,14 +282,16 @@ export class ContainerWatcher {
     const before = this.#state()
     try {
       const listed = await this.#engine.ask('GET', '/containers/json', ListedContainer.array(), {
-        ...{ query: { all: 1 }, signal, timeoutMs: LIST_MS_MAX },
+        query: { all: 1 },
+        signal,
+        timeoutMs: LIST_MS_MAX,
       })
       const found = await this.#read(listed)
       this.#found = found
       this.#hasLooked = true
       this.#problem = undefined
       for (const id of this.#ready)
-        if (!found.some(one => one.id === id && one.isRunning)) this.#ready.delete(id)
+        if (!found.some(container => container.id === id && container.isRunning)) this.#ready.delete(id)
     } catch (failure) {
       if (signal.aborted) return false
       const problem = messageOf(failure)
@@ -302,14 +308,15 @@ export class ContainerWatcher {
   async #probeAll(signal: AbortSignal): Promise<void> {
     const unready = new Map<string, LabelProblem>()
     const waiting = this.#found.filter(
-      one => one.isRunning && one.servers.length > 0 && !this.#ready.has(one.id),
+      container =>
+        container.isRunning && container.servers.length > 0 && !this.#ready.has(container.id),
     )
-    const probeOne = async ({ id, servers }: FoundContainer) => {
+    const probeContainer = async ({ id, servers }: FoundContainer) => {
       const problem = await this.#probe(servers, signal)
       if (problem === undefined) this.#ready.add(id)
       else unready.set(id, problem)
     }
-    await Promise.all(waiting.map(probeOne))
+    await Promise.all(waiting.map(probeContainer))
     this.#unready = unready
     if (unready.size < waiting.length) this.#changes.notify()
   }
@@ -318,19 +325,28 @@ export class ContainerWatcher {
     const all = new Map<string, Known>()
     const found: FoundContainer[] = []
     // Docker lists the newest first, also within one second.
-    for (const one of listed.toReversed().sort((a, b) => (a.Created ?? 0) - (b.Created ?? 0))) {
-      const name = (one.Names?.[0] ?? one.Id.slice(0, 12)).replace(/^\//, '')
-      const key = `${one.Id} ${name}`
-      const known = this.#known.get(key) ?? (await this.#inspect(one.Id, name))
+    for (const container of listed.toReversed().sort((a, b) => (a.Created ?? 0) - (b.Created ?? 0))) {
+      const name = (container.Names?.[0] ?? container.Id.slice(0, 12)).replace(/^\//, '')
+      const key = `${container.Id} ${name}`
+      const known = this.#known.get(key) ?? (await this.#inspect(container.Id, name))
       if (known === undefined) continue
       all.set(key, known)
       const { reading } = known
-      if (reading.servers.length + reading.problems.length === 0 || one.State === 'created') continue
-      const isStarting = /health: starting/.test(one.Status)
-      const servers = reading.servers.flatMap(server => this.#locate(server, name, one) ?? [])
-      const isRunning = one.State === 'running' && !isStarting
-      const isPaused = one.State === 'paused'
-      found.push({ id: one.Id, name, image: one.Image, isRunning, isPaused, ...known, servers })
+      if (reading.servers.length + reading.problems.length === 0 || container.State === 'created')
+        continue
+      const isStarting = /health: starting/.test(container.Status)
+      const servers = reading.servers.flatMap(server => this.#locate(server, name, container) ?? [])
+      const isRunning = container.State === 'running' && !isStarting
+      const isPaused = container.State === 'paused'
+      found.push({
+        id: container.Id,
+        name,
+        image: container.Image,
+        isRunning,
+        isPaused,
+        ...known,
+        servers,
+      })
     }
     this.#known = all
     return found

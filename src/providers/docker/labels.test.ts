@@ -85,17 +85,20 @@ const cases: Readonly<Record<string, Case>> = {
 
   // The host's network
   "no port is guessed on the host's network": {
-    ...{ labels: { 'muster.host': 'a.org' }, isOnHostNetwork: true },
+    labels: { 'muster.host': 'a.org' },
+    isOnHostNetwork: true,
     routes: ['a.org > nobody'],
     named: ['muster.port'],
   },
   "Traefik: no port is guessed on the host's network": {
-    ...{ labels: rule, isOnHostNetwork: true },
+    labels: rule,
+    isOnHostNetwork: true,
     routes: ['shop.example.org > nobody'],
     named: [`${service}.server.port`],
   },
   "nginx-proxy: no port is guessed on the host's network": {
-    ...{ env: { VIRTUAL_HOST: 'a.org' }, isOnHostNetwork: true },
+    env: { VIRTUAL_HOST: 'a.org' },
+    isOnHostNetwork: true,
     routes: ['a.org > nobody'],
     named: ['VIRTUAL_PORT'],
   },
@@ -103,7 +106,8 @@ const cases: Readonly<Record<string, Case>> = {
   // Traefik
   'Traefik: only a rule': { labels: rule, routes: ['shop.example.org > site_shop__*:80*1'] },
   'Traefik: the lowest of several ports': {
-    ...{ labels: rule, ports: [3000, 9090] },
+    labels: rule,
+    ports: [3000, 9090],
     routes: ['shop.example.org > site_shop__*:3000*1'],
   },
   'Traefik: another port': {
@@ -304,11 +308,13 @@ const cases: Readonly<Record<string, Case>> = {
 
   // nginx-proxy
   'nginx-proxy: a host': {
-    ...{ env: { VIRTUAL_HOST: 'shop.example.org' }, ports: [3000] },
+    env: { VIRTUAL_HOST: 'shop.example.org' },
+    ports: [3000],
     routes: ['shop.example.org > site_shop_example_org:3000*1'],
   },
   'nginx-proxy: port 80 if there are several': {
-    ...{ env: { VIRTUAL_HOST: 'a.org' }, ports: [22, 80, 443] },
+    env: { VIRTUAL_HOST: 'a.org' },
+    ports: [22, 80, 443],
     routes: ['a.org > site_a_org:80*1'],
   },
   'nginx-proxy: several hosts and a port': {
@@ -350,7 +356,7 @@ const cases: Readonly<Record<string, Case>> = {
 test.each(Object.entries(cases))('%s', (_, { labels = {}, env = {}, ports = [80], ...wanted }) => {
   const { servers, routes, problems } = readContainer({ name: 'shop', labels, env, ports, ...wanted })
   const serverText = (pool: string | undefined) => {
-    const server = servers.find(one => one.pool === pool)
+    const server = servers.find(candidate => candidate.pool === pool)
     if (server === undefined) return '> nobody'
     return `> ${server.pool.replace(/__[0-9a-f]{8}$/, '__*')}:${server.port}*${server.weight ?? 1}`
   }

@@ -55,7 +55,8 @@ function valid(reading: Reading, label: string, earlier: readonly LabelProblem[]
   const routes = reading.routes
     .slice(0, ROUTES_MAX)
     .filter(({ host, path }) => accepts('web', {}, { host, ...(path && { path }) }))
-  const isUsed = (pool: string) => reading.routes.length === 0 || routes.some(one => one.pool === pool)
+  const isUsed = (pool: string) =>
+    reading.routes.length === 0 || routes.some(route => route.pool === pool)
   const servers = reading.servers.filter(
     ({ pool, settings }) => isUsed(pool) && accepts(pool, settings, { host: 'example.org' }),
   )
@@ -64,7 +65,10 @@ function valid(reading: Reading, label: string, earlier: readonly LabelProblem[]
     routes: routes.map(({ pool, ...route }) =>
       servers.some(server => server.pool === pool) ? { ...route, pool } : route,
     ),
-    problems: problems.map(one => ({ label: printable(one.label), problem: printable(one.problem) })),
+    problems: problems.map(({ label, problem }) => ({
+      label: printable(label),
+      problem: printable(problem),
+    })),
   }
 }
 

@@ -40,6 +40,7 @@ export interface LabelProblem {
   readonly problem: string
 }
 
+/** All that the labels and variables of one container say. */
 export interface Reading {
   readonly servers: readonly LabeledServer[]
   readonly routes: readonly LabeledRoute[]

@@ -52,10 +52,10 @@ function balancerWith(given: object) {
       const { settings, admitted } = admission()
       const [frontend] = Object.values(settings.frontends)
       const route = frontend?.routes.find(
-        one =>
-          one.host.some(
+        candidate =>
+          candidate.host.some(
             pattern => pattern === name || (pattern[0] === '*' && name.endsWith(pattern.slice(1))),
-          ) && `${path}/`.startsWith(`${one.path ?? ''}/`),
+          ) && `${path}/`.startsWith(`${candidate.path ?? ''}/`),
       )
       const pool = route?.pool ?? frontend?.pool
       const containers = admitted.filter(claim => claim.pool === pool).map(({ container }) => container)

@@ -52,15 +52,15 @@ function readAnd(tokens: string[]): RuleMatch[] {
     tokens.shift()
     const others = readOne(tokens)
     if (matches.length * others.length > MATCHES_MAX) throw new RuleError('has too many combinations')
-    matches = matches.flatMap(one => others.map(other => combine(one, other)))
+    matches = matches.flatMap(match => others.map(other => combine(match, other)))
   }
   return matches
 }
 
-function combine(one: RuleMatch, other: RuleMatch): RuleMatch {
-  if ((one.host && other.host) || (one.path && other.path))
+function combine(match: RuleMatch, other: RuleMatch): RuleMatch {
+  if ((match.host && other.host) || (match.path && other.path))
     throw new RuleError('combines two hosts or two paths by &&')
-  return { ...one, ...other }
+  return { ...match, ...other }
 }
 
 function readOne(tokens: string[]): RuleMatch[] {

@@ -196,11 +196,11 @@ function readRouter(name: string, given: Given, context: RouterContext): Router 
   const prefix = `${ROUTERS}${name}.`
   const list = (key: string) => listOf(given.take(prefix + key) ?? '')
   const entryPoints = list('entrypoints')
-  const middlewares = list('middlewares').map(one => {
-    return { name: one, type: context.middlewares.get(one.replace(/@docker$/, '')) ?? '' }
+  const middlewares = list('middlewares').map(middleware => {
+    return { name: middleware, type: context.middlewares.get(middleware.replace(/@docker$/, '')) ?? '' }
   })
   const isForHttps =
-    entryPoints.length === 0 || entryPoints.some(one => /^(?:websecure|https)$/.test(one))
+    entryPoints.length === 0 || entryPoints.some(entryPoint => /^(?:websecure|https)$/.test(entryPoint))
   const refusal = refusalOf(prefix, entryPoints, middlewares, given.take(`${prefix}tls.options`))
   try {
     const routes = readRoutes(prefix, given, context)
@@ -245,7 +245,7 @@ function refusalOf(
   middlewares: readonly { readonly name: string; readonly type: string }[],
   tlsOptions = 'default',
 ): LabelProblem | undefined {
-  const entryPoint = entryPoints.find(one => !ENTRY_POINTS.has(one))
+  const entryPoint = entryPoints.find(candidate => !ENTRY_POINTS.has(candidate))
   const middleware = middlewares.find(({ type }) => !HARMLESS.test(type))?.name
   const refuse = (key: string, value: string, reason: string) => {
     return {

@@ -88,7 +88,10 @@ export class MemberPings {
   warnings(): GuestRefusal[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...this.#members]
-      .filter(([, one]) => !one.hasFailed && !one.isConfirmed && nowMs - one.sinceMs > WARN_AFTER_MS)
+      .filter(
+        ([, pinged]) =>
+          !pinged.hasFailed && !pinged.isConfirmed && nowMs - pinged.sinceMs > WARN_AFTER_MS,
+      )
       .map(([member, { address }]) => {
         return { code: 'member-unconfirmed', member, server: member, address: formatAddress(address) }
       })

@@ -14,6 +14,7 @@ const TOO_MANY = `labels can have ${ROUTES_MAX} routes, and the last ones are ke
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
 const CHECK_INTERVAL_MS_MIN = 100
 
+/** The claims that `admit` decides about, and the facts that it needs beside the settings. */
 export interface Guests {
   /** The balancer's own member. */
   readonly self: string
@@ -25,6 +26,7 @@ export interface Guests {
   readonly refusedByHaproxy: ReadonlyMap<string, string>
 }
 
+/** The decision of `admit`. */
 export interface Admission<T extends BalancerSettings = BalancerSettings> {
   /** The balancer's settings, with the routes and pools of the admitted routes. */
   readonly settings: T
