@@ -20,7 +20,7 @@ import { readTargets, type Target, type Targets } from './targets.ts'
  * The file is read by its path again and again. The kernel's reports of changes would miss a link that
  * is swapped, a directory that comes later, and all changes on a network disk.
  */
-const POLL_MS = 250
+const POLL_MS = 500
 const FILE_BYTES_MAX = 4 * 2 ** 20
 const READ_MS_MAX = 5_000
 /** A new list waits this long for its names. Later answers make another list. */
@@ -51,6 +51,8 @@ class FileProvider implements Provider {
   #reading: Promise<string> | undefined
   /** The text of the last look, and its targets or its error. The text is checked again at `dueMs`. */
   #last: { readonly text: string; readonly found: Targets | string; readonly dueMs: number } | undefined
+  /** To make the same list of 10,000 targets at each look would take 5% of a core. */
+  #made: { readonly found: Targets; readonly ips: string; readonly listing: Listing } | undefined
   /** True if the last look found a list. */
   #wasGood = false
 
@@ -103,6 +105,13 @@ class FileProvider implements Provider {
     if (typeof found === 'string') return { unknown: found }
     const names = found.targets.map(({ host }) => host).filter(host => isIP(host) === 0)
     await this.#within(LOOKUP_MS_MAX, this.#addresses.follow(names), signal).catch(() => undefined)
+    const ips = JSON.stringify(names.map(name => this.#addresses.get(name)))
+    if (this.#made?.found !== found || this.#made.ips !== ips)
+      this.#made = { found, ips, listing: this.#listingOf(found) }
+    return this.#made.listing
+  }
+
+  #listingOf(found: Targets): Listing {
     const entries = found.targets.map(target => this.#serverOf(target))
     const servers = entries.filter(entry => typeof entry !== 'string')
     const refused = [...found.refused, ...entries.filter(entry => typeof entry === 'string')]

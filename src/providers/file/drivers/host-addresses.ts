@@ -32,7 +32,8 @@ export class HostAddresses {
 
   /** Both fields are undefined until the first lookup has ended. */
   get(name: string): Readonly<Pick<Host, 'ip' | 'failure'>> {
-    return this.#hosts.get(name) ?? { ip: undefined, failure: undefined }
+    const { ip, failure } = this.#hosts.get(name) ?? {}
+    return { ip, failure }
   }
 
   /** Forgets all other names. Resolves when those that were due have been looked up. Never throws. */
