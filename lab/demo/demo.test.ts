@@ -47,7 +47,9 @@ test('the act table shows each act with its requests', () => {
 test('for programs the table is a document', () => {
   const stats = run(lost)
   expect(actDocument([kill], stats, ['1 requests were lost'])).toMatchObject({
-    ...{ passed: false, objections: ['1 requests were lost'], total: { sent: 2, lost: 1 } },
+    passed: false,
+    objections: ['1 requests were lost'],
+    total: { sent: 2, lost: 1 },
     acts: [
       { name: 'start', sent: 1, lost: 0 },
       { name: 'kill web-1', followedMs: 12, sent: 1, lost: 1 },

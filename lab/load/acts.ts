@@ -56,6 +56,7 @@ export interface Act {
   readonly counts: Readonly<Record<Kind, Counts>>
 }
 
+/** Begins an act without requests. @param firstSequence the number of its first request */
 export function newAct(name: string, firstSequence: number): Act {
   const counts = Object.fromEntries(KINDS.map(kind => [kind, newCounts()])) as Record<Kind, Counts>
   return { name, firstSequence, counts }
@@ -65,6 +66,7 @@ function newCounts(): Counts {
   return { histogram: new Histogram(), sent: 0, good: 0, lost: 0, unknown: 0, doubled: 0, atKills: 0 }
 }
 
+/** Adds `counts` to `total`, which changes. */
 export function addCounts(total: Counts, counts: Counts): void {
   for (const key of ['sent', 'good', 'lost', 'unknown', 'doubled', 'atKills'] as const)
     total[key] += counts[key]

@@ -30,6 +30,7 @@ export interface Counts {
   reloadsBefore: number
 }
 
+/** Reads the first state of a scenario from its running tier. */
 export async function newWorld(
   parts: Pick<World, 'tier' | 'load' | 'clock' | 'random'>,
 ): Promise<World> {
@@ -43,6 +44,7 @@ export async function keepReloads(world: World): Promise<void> {
   world.counts.reloadsBefore += await reloadsNow(world.tier)
 }
 
+/** Counts HAProxy's reloads since the scenario began, also those of earlier agents. */
 export async function reloadsOf(world: World): Promise<number> {
   return world.counts.reloadsBefore + (await reloadsNow(world.tier))
 }

@@ -4,7 +4,7 @@ import { SimulatedRing } from './simulated-ring.ts'
 import { listBytes } from './traffic.ts'
 
 test.each([false, true])(
-  'a cluster that starts formed agrees from the first moment on (Serf: %s)',
+  'a ring that starts formed agrees from the first moment on (Serf: %s)',
   serf => {
     const ring = new SimulatedRing({ members: 60, seed: 7, serf, formed: true })
     expect(ring.discord()).toBeUndefined()

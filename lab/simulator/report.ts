@@ -30,6 +30,7 @@ export interface Sample extends Cost {
   readonly falsePositives: number
 }
 
+/** The kinds of news whose way through the ring is measured. */
 export type SpreadKind = 'join' | 'leave' | 'crash' | 'slow' | 'event'
 
 /**

@@ -27,7 +27,7 @@ test('the same scenario and seed give the same report to the last byte, and anot
   expect(report.samples.at(-1)?.agreement).toBeGreaterThan(0.9)
 })
 
-test('in an undisturbed cluster all members agree, nobody is declared dead, and each member sends a ping and an ack per second', () => {
+test('in an undisturbed ring all members agree, nobody is declared dead, and each member sends a ping and an ack per second', () => {
   const { samples, falsePositives, cost } = runScenario(
     { ...USUAL, members: 40, formed: true, durationMs: 60_000 },
     1,

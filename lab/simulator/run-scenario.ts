@@ -31,7 +31,7 @@ export function runScenario(scenario: Scenario, seed: number, onStep?: () => voi
   return run.witness.report(seed)
 }
 
-/** Runs the events of a scenario on a cluster. */
+/** Runs the events of a scenario on a ring. */
 class Run {
   readonly ring: SimulatedRing
   readonly witness: Witness

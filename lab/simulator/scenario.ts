@@ -2,7 +2,7 @@ import type { SwimConfig, Timing } from '../../src/memberlist/index.ts'
 import type { Core } from './swarm.ts'
 
 /**
- * The events that happen to a cluster, and the length of the run. Times are virtual, in
+ * The events that happen to a ring, and the length of the run. Times are virtual, in
  * milliseconds from the start.
  */
 export interface Scenario {
@@ -21,7 +21,7 @@ export interface Scenario {
   readonly partitions: readonly Partition[]
   readonly slow: readonly SlowMembers[]
   readonly churn: Churn
-  /** User events per minute in the whole cluster. Only with Serf's core. */
+  /** User events per minute in the whole ring. Only with Serf's core. */
   readonly eventsPerMinute: number
   readonly lifeguard: Lifeguard
   /** Settings that differ from memberlist's LAN profile. */

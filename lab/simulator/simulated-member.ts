@@ -15,7 +15,7 @@ import { SimulatedSerf } from './simulated-serf.ts'
 import { listBytes, noTraffic, packetBytes, type Traffic } from './traffic.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** The simulated cluster, as its members use it. */
+/** The simulated ring, as its members use it. */
 export interface World {
   readonly clock: VirtualClock
   readonly random: Random
@@ -78,7 +78,7 @@ export class SimulatedMember {
   }
 
   /**
-   * Adds members as alive, as if all had joined long ago. Used for a cluster that starts formed.
+   * Adds members as alive, as if all had joined long ago. Used for a ring that starts formed.
    */
   know(others: readonly Member[]): void {
     this.swim.addAlive(others, this.#nowMs)
@@ -148,7 +148,7 @@ export class SimulatedMember {
   }
 
   /**
-   * Replaces Serf's reconnect in a cluster without Serf. The more members have failed, the likelier
+   * Replaces Serf's reconnect in a ring without Serf. The more members have failed, the likelier
    * it contacts one.
    */
   rejoin(): void {

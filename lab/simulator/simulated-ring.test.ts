@@ -12,7 +12,7 @@ function joined(members: number, seed = SEED): SimulatedRing {
   return ring
 }
 
-test('a cluster of 50 members agrees within seconds of joining', () => {
+test('a ring of 50 members agrees within seconds of joining', () => {
   const ring = new SimulatedRing({ members: 50, seed: SEED })
   ring.joinAll(1000)
   expect(ring.runUntil(ring.converged, MINUTE_MS)).toBeLessThan(10_000)
@@ -35,7 +35,7 @@ test('all members see a crashed member as dead within the suspicion time, and a 
   expect(ring.member('m3').sees('m7')).toMatch(/dead/)
 })
 
-test('a cluster split in half heals, even after both halves have forgotten each other', () => {
+test('a ring split in half heals, even after both halves have forgotten each other', () => {
   const ring = joined(20)
   const half = ring.running.map(({ name }) => name).filter((_, i) => i % 2 === 0)
   ring.network.loss = 0.05
@@ -54,7 +54,7 @@ test('a member that restarts without state replaces its old record', () => {
   expect(ring.runUntil(ring.converged, MINUTE_MS)).toBeLessThan(20_000)
 })
 
-test('a seed that restarts without state and without a join list knows the cluster after the first ping', () => {
+test('a seed that restarts without state and without a join list knows the ring after the first ping', () => {
   const ring = joined(10)
   ring.stop('m1')
   ring.start('m1')

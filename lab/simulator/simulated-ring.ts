@@ -21,7 +21,7 @@ export interface RingConfig extends NetworkConfig {
   /** Settings that differ from memberlist's LAN profile. */
   readonly timing?: Partial<Timing & Pick<SwimConfig, 'buddySystem'>>
   /**
-   * Starts with a formed cluster: all members know each other, and none has to join. Default:
+   * Starts with a formed ring: all members know each other, and none has to join. Default:
    * false.
    */
   readonly formed?: boolean
@@ -43,7 +43,7 @@ const PORT = 7946
 const MEMBERS_MAX = 20_000
 
 /**
- * A cluster of real cores on a simulated network. All members, `m1` to `mN`, are started. They do
+ * A ring of real cores on a simulated network. All members, `m1` to `mN`, are started. They do
  * not know each other yet, unless `formed` is set.
  */
 export class SimulatedRing implements World {

@@ -1,27 +1,29 @@
 import { shuffle } from '../../src/base/index.ts'
 import { SimulatedRing } from './simulated-ring.ts'
 
+/** One change of the ring in a random test, such as a crash. */
 export interface Step {
   readonly step: string
   /** Virtual time until all members agreed again. */
   readonly tookMs: number
 }
 
-/** The result of one seed: the steps, and how long the cluster took to agree again after each. */
+/** The result of one seed: the steps, and how long the ring took to agree again after each. */
 export interface Outcome {
   readonly steps: readonly Step[]
-  /** Undefined if the cluster agreed in time after each step. */
+  /** Undefined if the ring agreed in time after each step. */
   readonly failure?: string
 }
 
 /**
- * Longer than a suspicion in a cluster of a thousand (72 s), two reconnect rounds and a push/pull.
+ * Longer than a suspicion in a ring of a thousand (72 s), two reconnect rounds and a push/pull.
  */
 const CONVERGE_MS = 5 * 60_000
 
 /** The protocol that each member runs: memberlist alone, or Serf on top of memberlist. */
 export type Core = 'memberlist' | 'serf'
 
+/** One random test. The same values give the same run. */
 export interface Swarm {
   readonly members: number
   readonly seed: number
@@ -29,7 +31,7 @@ export interface Swarm {
 }
 
 /**
- * Runs a cluster through joins, packet loss, crashes, leaves, partitions, restarts and changes of
+ * Runs a ring through joins, packet loss, crashes, leaves, partitions, restarts and changes of
  * tags. The seed decides the order. With Serf, members also send user events, even during a
  * partition, and stopped members return. All members must agree again after each step.
  */
@@ -114,7 +116,7 @@ const event: Act = ring => {
 const comeBack: Act = ring => {
   const returning = shuffle([...ring.gone], ring.random).slice(0, 10)
   for (const name of returning) {
-    const [seed] = ring.running // in a small cluster all may have stopped; then this is the first one to return
+    const [seed] = ring.running // in a small ring all may have stopped; then this is the first one to return
     const member = ring.start(name)
     if (seed !== undefined) member.join(seed.address)
   }

@@ -12,6 +12,7 @@ export interface Traffic {
 
 export const noTraffic = (): Traffic => ({ packets: 0, packetBytes: 0, streams: 0, streamBytes: 0 })
 
+/** Adds `more` to `to`, which changes. */
 export function addTraffic(to: Traffic, more: Traffic): void {
   to.packets += more.packets
   to.packetBytes += more.packetBytes

@@ -36,7 +36,7 @@ test('the running count of agreeing pairs equals a full count after any sequence
   }
 })
 
-test('in a cluster that starts formed all members agree, and each knows itself', () => {
+test('in a ring that starts formed all members agree, and each knows itself', () => {
   const views = new Views()
   views.form(5)
   expect(views.agreement).toBe(1)

@@ -6,7 +6,7 @@ import type { SimulatedMember } from './simulated-member.ts'
 import type { Traffic } from './traffic.ts'
 import { Views } from './views.ts'
 
-/** Measures a cluster: correct views, how fast news spreads, false positives, and traffic. */
+/** Measures a ring: correct views, how fast news spreads, false positives, and traffic. */
 export class Witness {
   readonly news = new News()
   readonly #ring: SimulatedRing

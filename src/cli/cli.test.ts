@@ -175,7 +175,8 @@ test('an empty list of generations gives a message and no error', async () => {
   const none = { 'GET /v1/generations': () => ({ generations: [] }) }
   expect(await toldBy(none, socket => runRollback({ list: true, socket }, undefined))).toEqual({
     stderr: 'this node has no earlier configuration of a balancer\n',
-    ...{ stdout: '', exit: 0 },
+    stdout: '',
+    exit: 0,
   })
 })
 
@@ -214,7 +215,7 @@ test('an empty access log says whether the template lacks the lines for it', asy
   expect((await emptyLog(false)).stderr).toContain('no requests yet')
 })
 
-test('an imported service joins a cluster and a pool; without them, a command to correct it is printed', async () => {
+test('an imported service joins a ring and a pool; without them, a command to correct it is printed', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   const procfile = join(dir, 'Procfile')
   writeFileSync(procfile, 'web: node app.js\n')
@@ -288,7 +289,7 @@ test('logs --everywhere names hosts that have failed or left', async () => {
 test('the error for an unknown option starts with muster:, like all other errors', async () => {
   const told = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
   await expect(runMuster(['members', '--nope'])).rejects.toThrow('unknown option')
-  const text = told.mock.calls.map(([one]) => String(one)).join('')
+  const text = told.mock.calls.map(([chunk]) => String(chunk)).join('')
   vi.restoreAllMocks()
   expect(text).toMatch(/^muster: unknown option '--nope'/)
 })
@@ -306,13 +307,11 @@ test('status shows each server with its state and the reason', () => {
     sessions: 3,
   }
   const text = statusText({
-    ...{
-      node: 'lb',
-      pid: 7,
-      version: '1',
-      members: { alive: 2, leaving: 0, left: 0, failed: 0 },
-      services: [],
-    },
+    node: 'lb',
+    pid: 7,
+    version: '1',
+    members: { alive: 2, leaving: 0, left: 0, failed: 0 },
+    services: [],
     balancer: {
       haproxy: { state: 'running', reloads: 0 },
       pools: [{ name: 'web', servers: [server] }],

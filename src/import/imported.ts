@@ -23,6 +23,7 @@ export interface Imported {
   readonly notes: readonly string[]
 }
 
+/** A service for `muster.yaml`, and the lines that it could not take over. */
 export interface Service {
   readonly settings: Settings
   /** Lines without a counterpart in Muster, such as `LimitNOFILE=65536`. */

@@ -16,9 +16,16 @@ type Variables = Readonly<Record<string, string>>
 
 /** Our names for the keys of systemd and supervisord. */
 const KEYS: Readonly<Record<string, string>> = {
-  ...{ ExecStart: 'command', WorkingDirectory: 'cwd', User: 'user', Environment: 'env' },
-  ...{ KillSignal: 'signal', TimeoutStopSec: 'timeout' },
-  ...{ directory: 'cwd', environment: 'env', stopsignal: 'signal', stopwaitsecs: 'timeout' },
+  ExecStart: 'command',
+  WorkingDirectory: 'cwd',
+  User: 'user',
+  Environment: 'env',
+  KillSignal: 'signal',
+  TimeoutStopSec: 'timeout',
+  directory: 'cwd',
+  environment: 'env',
+  stopsignal: 'signal',
+  stopwaitsecs: 'timeout',
 }
 const TAKEN = /^(command|cwd|user|env|signal|timeout|EnvironmentFile|Type)$/
 /** Keys that change nothing for the program, or for which Muster does the same. */

@@ -89,16 +89,16 @@ export async function collectExecuted(
   return { ids, isComplete: objections.length === 0, objections, notes }
 }
 
-function sameLinesText(one: Ledger, other: Ledger): string {
-  return `the ledgers ${one.source} and ${other.source} have the same lines in the same order`
+function sameLinesText(ledger: Ledger, other: Ledger): string {
+  return `the ledgers ${ledger.source} and ${other.source} have the same lines in the same order`
 }
 
 /** Compares the identities of two ledgers or, if one has none, their lines. */
-function isSameLedger(one: Ledger, other: Ledger): boolean {
-  if (one.identity === undefined || other.identity === undefined)
-    return one.lines === other.lines && one.lines !== ''
-  const hasGrown = one.lines.startsWith(other.lines) || other.lines.startsWith(one.lines)
-  return one.identity === other.identity && hasGrown
+function isSameLedger(ledger: Ledger, other: Ledger): boolean {
+  if (ledger.identity === undefined || other.identity === undefined)
+    return ledger.lines === other.lines && ledger.lines !== ''
+  const hasGrown = ledger.lines.startsWith(other.lines) || other.lines.startsWith(ledger.lines)
+  return ledger.identity === other.identity && hasGrown
 }
 
 async function readLedgerFile(path: string): Promise<LedgerContent> {

@@ -42,6 +42,7 @@ export interface LoadConfig {
 
 export type LoadSettings = Required<LoadConfig>
 
+/** Adds the defaults. Without `rates`, a fifth of the requests are POSTs. */
 export function withDefaults(config: LoadConfig): LoadSettings {
   const { ratePerSecond = 0 } = config
   return {

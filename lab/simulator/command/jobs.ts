@@ -10,7 +10,7 @@ import {
   swarm,
 } from '../index.ts'
 
-/** One cluster to simulate. A process simulates one cluster at a time. */
+/** One ring to simulate. A process simulates one ring at a time. */
 export type Job =
   | { readonly kind: 'swarm'; readonly ring: Swarm }
   | { readonly kind: 'scenario'; readonly scenario: Scenario; readonly seed: number }

@@ -1,6 +1,6 @@
 import type { Cost } from '../index.ts'
 
-/** The settings of one cluster of the study. */
+/** The settings of one ring of the study. */
 export interface Cell {
   readonly experiment: 'interval' | 'threshold'
   readonly configuration: string
@@ -11,7 +11,7 @@ export interface Cell {
   readonly seed: number
 }
 
-/** The settings and results of one cluster. */
+/** The settings and results of one ring. */
 export interface CellResult extends Cell {
   readonly falsePositives: number
   readonly falsePositivesHealthy: number

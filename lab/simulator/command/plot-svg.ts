@@ -29,7 +29,9 @@ const STYLE = `text{font:12px system-ui,sans-serif;fill:#24292f}.title{font-weig
 /** Draws all plots in one SVG, one below the other. */
 export function plotSvg(plots: readonly Plot[]): string {
   const height = plots.length * HEIGHT
-  const body = plots.map((plot, i) => `<g transform="translate(0 ${i * HEIGHT})">\n${one(plot)}\n</g>`)
+  const body = plots.map(
+    (plot, i) => `<g transform="translate(0 ${i * HEIGHT})">\n${plotElements(plot)}\n</g>`,
+  )
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${height}" width="${WIDTH}" height="${height}" role="img">`,
     `<title>${escaped(plots.map(({ title }) => title).join('; '))}</title>`,
@@ -40,7 +42,7 @@ export function plotSvg(plots: readonly Plot[]): string {
   ].join('\n')
 }
 
-function one(plot: Plot): string {
+function plotElements(plot: Plot): string {
   const { x, y } = scalesOf(plot)
   const toX = (at: number) => tenths(LEFT + at * (WIDTH - LEFT - RIGHT))
   const toY = (at: number) => tenths(HEIGHT - BOTTOM - at * (HEIGHT - TOP - BOTTOM))

@@ -19,6 +19,7 @@ export interface Axis {
   readonly show?: (value: number) => string
 }
 
+/** One line of a plot. */
 export interface Series {
   readonly name: string
   readonly points: readonly (readonly [x: number, y: number])[]
@@ -32,8 +33,9 @@ export interface Scale {
   at(value: number): number
 }
 
+/** Chooses the ends and marks of both axes, so that the points fit. */
 export function scalesOf({ x, y, series }: Plot): { x: Scale; y: Scale } {
-  const points = series.flatMap(one => one.points)
+  const points = series.flatMap(line => line.points)
   return {
     x: scaleOf(
       x,

@@ -8,7 +8,7 @@ import { scalePlots, scaleText } from './scale-text.ts'
 
 const SIZES = [10, 100, 1000] as const
 /**
- * Larger clusters run without Serf. Serf keeps a second member list in each member, which would
+ * Larger rings run without Serf. Serf keeps a second member list in each member, which would
  * need too much memory.
  */
 const SERF_MEMBERS_MAX = 1000
@@ -17,7 +17,7 @@ const SERF_MEMBERS_MAX = 1000
 export async function runScaleStudy(options: StudyOptions): Promise<void> {
   const sizes = options.members ?? SIZES
   const runs = sizes.flatMap(members => options.seeds.flatMap(seed => runsOf(members, seed)))
-  const largestFirst = runs.toSorted((a, b) => b.members - a.members) // the largest clusters take longest
+  const largestFirst = runs.toSorted((a, b) => b.members - a.members) // the largest rings take longest
   const jobs = largestFirst.map(run => ({ kind: 'scale', run }) as const)
   const results = await runJobs(jobs, options.jobs)
   const outcomes = results.map(({ result }) => result)

@@ -30,7 +30,7 @@ function scaleRows(results: readonly ScaleResult[]): string[][] {
 function costRows(results: readonly ScaleResult[]): string[][] {
   const head = ['members', 'packets/s', 'B/s', 'streams/s', 'B/s over streams']
   const rows = sizesOf(results).map(members => {
-    const these = results.filter(one => one.members === members && one.core === 'memberlist')
+    const these = results.filter(result => result.members === members && result.core === 'memberlist')
     const { packets, packetBytes, streams, streamBytes } = meanCost(these.map(({ idle }) => idle))
     return [String(members), ...[packets, packetBytes, streams, streamBytes].map(shortest)]
   })
@@ -99,7 +99,7 @@ function lastOf(
 
 const spreadsOf = (results: readonly ScaleResult[], kind: SpreadKind, members: number) =>
   results
-    .filter(one => one.members === members)
-    .flatMap(({ spreads }) => spreads.filter(one => one.kind === kind))
+    .filter(result => result.members === members)
+    .flatMap(({ spreads }) => spreads.filter(spread => spread.kind === kind))
 const sizesOf = (results: readonly ScaleResult[]) =>
   [...new Set(results.map(({ members }) => members))].toSorted((a, b) => a - b)

@@ -29,7 +29,7 @@ function fileOf(name: string): ScenarioText {
   }
 }
 
-/** Maximum size of a scenario. A list of all members of the largest cluster needs a tenth of it. */
+/** Maximum size of a scenario. A list of all members of the largest ring needs a tenth of it. */
 const TEXT_BYTES_MAX = 1 << 20
 
 /**

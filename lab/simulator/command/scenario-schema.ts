@@ -57,7 +57,7 @@ const partition = z
     one_way: flag.default(false).describe('What they send is lost, and what the others send arrives.'),
   })
   .refine(
-    one => one.share === undefined || one.members === undefined,
+    given => given.share === undefined || given.members === undefined,
     'takes share or members, not both',
   )
 

@@ -17,7 +17,7 @@ function complaintOf(text: string, flags: Flags = {}): string {
   throw new Error('nothing was found wrong')
 }
 
-test('without file and flags it is the usual cluster, from seed 1', () => {
+test('without file and flags it is the usual ring, from seed 1', () => {
   expect(readScenario(undefined, {})).toEqual({ scenario: USUAL, seeds: [1] })
 })
 

@@ -104,18 +104,18 @@ function scenarioOf(settings: ScenarioSettings): Scenario {
     durationMs,
     loss: settings.loss ?? USUAL.loss,
     delayMs: delay === undefined ? USUAL.delayMs : [delay[0], delay[1]],
-    partitions: (settings.partitions ?? []).map(one => ({
-      atMs: one.at,
-      forMs: one.for,
-      members: one.members ?? one.share ?? 0.5,
-      oneWay: one.one_way,
+    partitions: (settings.partitions ?? []).map(partition => ({
+      atMs: partition.at,
+      forMs: partition.for,
+      members: partition.members ?? partition.share ?? 0.5,
+      oneWay: partition.one_way,
     })),
-    slow: (settings.slow ?? []).map(one => ({
-      members: one.members,
-      atMs: one.at,
-      forMs: one.for,
-      pauseMs: one.pause,
-      untilMs: one.until ?? durationMs,
+    slow: (settings.slow ?? []).map(group => ({
+      members: group.members,
+      atMs: group.at,
+      forMs: group.for,
+      pauseMs: group.pause,
+      untilMs: group.until ?? durationMs,
     })),
     churn: { ...USUAL.churn, ...withoutUndefined(churn) },
     eventsPerMinute: settings.events ?? USUAL.eventsPerMinute,
@@ -149,7 +149,7 @@ function withoutUndefined<T extends object>(record: T): Defined<T> {
   ) as Defined<T>
 }
 
-/** Finds settings that are valid alone, but name more members than the cluster has. */
+/** Finds settings that are valid alone, but name more members than the ring has. */
 function contradictions({ members, partitions, slow }: Scenario, source: Source): ConfigProblem[] {
   const problems: ConfigProblem[] = []
   const check = (key: string, i: number, who: Who) => {
@@ -169,8 +169,8 @@ function contradictions({ members, partitions, slow }: Scenario, source: Source)
       ...place,
     })
   }
-  for (const [i, one] of partitions.entries())
-    if (typeof one.members !== 'number') check('partitions', i, one.members)
-  for (const [i, one] of slow.entries()) check('slow', i, one.members)
+  for (const [i, partition] of partitions.entries())
+    if (typeof partition.members !== 'number') check('partitions', i, partition.members)
+  for (const [i, group] of slow.entries()) check('slow', i, group.members)
   return problems
 }

@@ -18,6 +18,7 @@ export interface Summary {
   readonly cost: Cost
 }
 
+/** The state of all runs at one virtual time. */
 export interface Moment extends Cost {
   readonly atMs: number
   readonly agreement: number
@@ -40,6 +41,7 @@ export interface NewsSummary {
   readonly lastMs99: number | undefined
 }
 
+/** Summarizes the runs of one scenario. */
 export function summaryOf(reports: readonly Report[]): Summary {
   const agreed = reports.flatMap(({ agreedAtMs }) => agreedAtMs ?? [])
   const falsePositives = reports.map(report => report.falsePositives)

@@ -9,7 +9,7 @@ test.each([
   { members: 60, core: 'serf' },
   { members: 100, core: 'memberlist' },
 ] as const)(
-  'a cluster of $members ($core), drawn from a new seed, agrees again after whatever happens to it',
+  'a ring of $members ($core), drawn from a new seed, agrees again after whatever happens to it',
   rings => {
     const ring = { ...rings, seed: systemRandom.below(2 ** 31) }
     expect(swarm(ring).failure, `replay: ${replayOf(ring)}`).toBeUndefined()

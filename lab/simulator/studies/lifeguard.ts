@@ -28,14 +28,14 @@ export const CONFIGURATIONS: readonly Configuration[] = [
   { name: 'Lifeguard, α = 4', lifeguard: LIFEGUARD, suspicionMult: 4 },
 ]
 
-/** The size of the cluster in the paper. */
+/** The size of the ring in the paper. */
 const MEMBERS = 128
 /** Time before the first member becomes slow. */
 const CALM_MS = 15_000
 /** The time in which members become slow again and again, in the interval experiment. */
 const TROUBLE_MS = 120_000
 /**
- * Time to detect slow members in the threshold experiment: the longest suspicion in a cluster of
+ * Time to detect slow members in the threshold experiment: the longest suspicion in a ring of
  * 128, and some gossip.
  */
 const DETECTION_MS = 90_000

@@ -5,7 +5,7 @@ import type { Core } from '../swarm.ts'
 import { Witness } from '../witness.ts'
 
 /**
- * One cluster of the study. With Serf, a member sends a user event. With memberlist alone, one
+ * One ring of the study. With Serf, a member sends a user event. With memberlist alone, one
  * member joins, one leaves and one crashes.
  */
 export interface ScaleRun {
@@ -23,12 +23,12 @@ export interface ScaleResult extends ScaleRun {
 /** Time until the announcements of the start have spread. */
 const CALM_MS = 10_000
 const IDLE_MS = 30_000
-/** The longest suspicion in a cluster of 10,000 takes 96 s. */
+/** The longest suspicion in a ring of 10,000 takes 96 s. */
 const SPREAD_MS_MAX = 150_000
 const STEP_MS = 200
 
 /**
- * Measures the traffic of a formed cluster while nothing happens, and how long news takes to reach
+ * Measures the traffic of a formed ring while nothing happens, and how long news takes to reach
  * all members.
  * @param onStep called before each change of the ring
  */
@@ -112,7 +112,7 @@ export function expectedMs(kind: SpreadKind, members: number): number {
   if (kind !== 'crash') return spreadMs
   // SWIM §3: the first probe of the crashed member starts after e/(e-1) periods on average, and
   // fails one period later. Then the suspicion begins. It is as short as possible, because in a
-  // large cluster other members confirm it at once.
+  // large ring other members confirm it at once.
   const foundMs = (Math.E / (Math.E - 1)) * probeIntervalMs + probeIntervalMs
   const suspicionMs = suspicionMult * Math.max(1, Math.log10(members)) * probeIntervalMs
   return foundMs + suspicionMs + spreadMs

@@ -9,14 +9,15 @@ import { drainExitCode, waitForDrain } from './drain-wait.ts'
 
 const lb = { name: 'lb-1', sessions: 1, bound: false, open: false, confirmed: true }
 const BUSY: DrainReport = {
-  ...{
-    server: 'web-2',
-    by: 'root@lb-1',
-    since: '2026-11-21T12:03:07.000Z',
-    forced: false,
-    takenBack: false,
-  },
-  ...{ sessions: 1, done: false, balancers: [lb], silent: [] },
+  server: 'web-2',
+  by: 'root@lb-1',
+  since: '2026-11-21T12:03:07.000Z',
+  forced: false,
+  takenBack: false,
+  sessions: 1,
+  done: false,
+  balancers: [lb],
+  silent: [],
 }
 const EMPTY = { ...BUSY, sessions: 0, done: true, balancers: [{ ...lb, sessions: 0 }] }
 const listOf = (...drains: DrainReport[]): DrainList => ({ drains, answered: ['lb-1'], silent: [] })
@@ -31,7 +32,9 @@ async function waitFor(...answers: (DrainList | Error)[]) {
   let nowMs = 0
   const said: string[] = []
   const outcome = await waitForDrain(BUSY, {
-    ...{ waitMs: 30_000, signal: new AbortController().signal, nowMs: () => nowMs },
+    waitMs: 30_000,
+    signal: new AbortController().signal,
+    nowMs: () => nowMs,
     pause: ms => {
       nowMs += ms
       return Promise.resolve()

@@ -22,6 +22,7 @@ export interface DrainWaitOptions {
   readonly requestDrains: (target: Pick<DrainReport, 'server' | 'pool'>) => Promise<DrainList>
 }
 
+/** The state of a drain when the wait for it has ended. */
 export interface DrainOutcome {
   /** The newest report. */
   readonly drain: DrainReport
@@ -55,11 +56,13 @@ export async function waitForDrain(
   return current
 }
 
+/** Returns 0 for a complete drain, 1 if somebody has undone it, and otherwise 5. */
 export function drainExitCode({ done, takenBack }: DrainReport): number {
   if (takenBack) return EXIT.failed
   return done ? EXIT.ok : EXIT.timedOut
 }
 
+/** Says that the drain stays, although the command ends. */
 export function drainRemainsText({ server, balancers }: DrainReport): string {
   const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
   const list = names.length === 0 ? '' : ` (${joinNames(names)})`

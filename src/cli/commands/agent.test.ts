@@ -11,8 +11,14 @@ test('the log line of an agent that is up says where it listens and what it runs
   }
   const config = loadConfig({ files: [], flags, env: {} })
   expect(startupFields(config, 'web-1')).toEqual({
-    ...{ node: 'web-1', gossip: '127.0.0.1:7001', rpc: '127.0.0.1:7002', api: '/r/agent.sock' },
-    ...{ services: 'none', balancer: 'no', state_dir: '/s', config: 'none' },
+    node: 'web-1',
+    gossip: '127.0.0.1:7001',
+    rpc: '127.0.0.1:7002',
+    api: '/r/agent.sock',
+    services: 'none',
+    balancer: 'no',
+    state_dir: '/s',
+    config: 'none',
   })
   const service = { ...config.services[0], name: 'web' } as (typeof config.services)[number]
   expect(

@@ -25,6 +25,7 @@ async function runDoctor(options: ApiOptions): Promise<void> {
   if (details.some(({ isWarning }) => isWarning)) process.exitCode = EXIT.failed
 }
 
+/** Returns the findings that need attention, as sentences and with their codes. */
 export function findingsIn({ verdict, also }: Pick<WhyReport, 'verdict' | 'also'>) {
   // The finding `missing-setting` is a warning, although its severity is `ok`.
   const details = [verdict, ...also].filter(({ severity, isWarning }) => severity !== 'ok' || isWarning)

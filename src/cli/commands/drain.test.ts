@@ -5,18 +5,23 @@ import { drainsText, progressText } from '../output/drain-text.ts'
 import { UsageError } from '../output/usage-error.ts'
 
 const lb = (name: string, more: object = {}) => ({
-  ...{ name, sessions: 0, bound: false, open: false, confirmed: true },
+  name,
+  sessions: 0,
+  bound: false,
+  open: false,
+  confirmed: true,
   ...more,
 })
 const DRAIN: DrainReport = {
-  ...{
-    server: 'web-2',
-    by: 'root@lb-1',
-    since: '2026-11-21T12:03:07.000Z',
-    forced: false,
-    takenBack: false,
-  },
-  ...{ sessions: 0, done: true, balancers: [lb('lb-1'), lb('lb-2')], silent: [] },
+  server: 'web-2',
+  by: 'root@lb-1',
+  since: '2026-11-21T12:03:07.000Z',
+  forced: false,
+  takenBack: false,
+  sessions: 0,
+  done: true,
+  balancers: [lb('lb-1'), lb('lb-2')],
+  silent: [],
 }
 
 test('progress says how many sessions are left, where, and how old the oldest is', () => {

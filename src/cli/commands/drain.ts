@@ -47,6 +47,7 @@ export interface DrainOptions extends ApiOptions {
 /** The setting `stop.drain` of services has the same default. */
 const TIMEOUT_DEFAULT = '30s'
 
+/** Drains a server, undoes its drain, or lists the drains. */
 export async function runDrain(options: DrainOptions, server: string | undefined): Promise<void> {
   checkOptions(options, server)
   const params = reasonParams(options)

@@ -81,6 +81,7 @@ async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Pro
   if (answer.servers.length > 0) print(poolsTable(answer, nowMs))
 }
 
+/** Returns the lines above the table of `--at`: the time, and what the journal knows about it. */
 export function poolsHeading(answer: HistoryPools, nowMs: number): string[] {
   const { agent, servers, known: hasRecords, whole: isComplete } = answer
   const atMs = Date.parse(answer.at)
@@ -100,6 +101,7 @@ function journalStartText({ begins }: { readonly begins?: string | undefined }, 
   return begins === undefined ? '' : `; it begins at ${formatTime(Date.parse(begins), nowMs)}`
 }
 
+/** Formats the servers of `--at`, with the reason for each state. */
 export function poolsTable({ servers }: HistoryPools, nowMs: number): string {
   const rows = servers.map(({ pool, server, address, state, weight, since, reason }) => {
     return [pool, server, address, state, String(weight), formatTime(Date.parse(since), nowMs), reason]

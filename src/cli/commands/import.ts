@@ -126,10 +126,17 @@ function newFiles(
 ): Files {
   const [path, templatePath] = [join(directory, 'muster.yaml'), join(directory, TEMPLATE)]
   const yaml = addToMusterYaml(imported, {
-    ...{ path, text: readIfThere(path), newKey: newKey(), template: TEMPLATE },
-    ...{ key, balancerKey, join: peers, pool, force },
+    path,
+    text: readIfThere(path),
+    newKey: newKey(),
+    template: TEMPLATE,
+    key,
+    balancerKey,
+    join: peers,
+    pool,
+    force,
   })
-  const template = imported.find(one => one.template !== undefined)?.template
+  const template = imported.find(file => file.template !== undefined)?.template
   if (template === undefined) return { [path]: yaml }
   if (existsSync(templatePath) && !force)
     throw new ImportError(`${templatePath} exists. Nothing was written; --force replaces it`)
@@ -221,7 +228,7 @@ async function nextSteps(
   commands: readonly string[],
 ): Promise<string> {
   const steps = `Next, let Muster take over:\n${commands.map(command => `  ${command}`).join('\n')}`
-  const pools = imported.flatMap(one => [...(one.pools ?? [])])
+  const pools = imported.flatMap(file => [...(file.pools ?? [])])
   const [first, ...others] = pools
   if (balancer === undefined || first === undefined) return steps
   const [pool, { port = DEFAULTS.port }] = first
@@ -229,14 +236,14 @@ async function nextSteps(
   const [ringKey] = cluster.keys ?? []
   const next = nextCommand({
     ...DEFAULTS,
-    ...{
-      bind,
-      gossipPort: cluster.bind.port,
-      join: cluster.join,
-      key: ringKey && Buffer.from(ringKey).toString('base64'),
-    },
+    bind,
+    gossipPort: cluster.bind.port,
+    join: cluster.join,
+    key: ringKey && Buffer.from(ringKey).toString('base64'),
     hasBalancer: true,
-    ...{ run: 'node app.js', dir: '/srv/app', port: port as number },
+    run: 'node app.js',
+    dir: '/srv/app',
+    port: port as number,
     pool: others.length === 0 ? pool : 'POOL',
   })
   const names = others.length === 0 ? '' : ` POOL is ${pools.map(([name]) => name).join(', ')}.`

@@ -123,7 +123,7 @@ async function throwIfAllFailed(
 ): Promise<void> {
   const failures = sources.flatMap(({ failure }) => failure ?? [])
   const fatal = failures.find(
-    one => one instanceof AgentUnreachableError || one instanceof RefusedError,
+    failure => failure instanceof AgentUnreachableError || failure instanceof RefusedError,
   )
   if (fatal !== undefined) throw fatal
   const [failure] = failures

@@ -17,8 +17,8 @@ function member(name: string, o: Partial<SerfMember> = {}): SerfMember {
     delegateCur: 5,
   }
   const addr = Uint8Array.of(10, 0, 0, 7)
-  const one = { name, addr, ip: '10.0.0.7', port: 7946, tags: {}, status: 'alive' as const }
-  return { ...one, ...versions, statusLTime: 0, goneAtMs: 0, ...o }
+  const identity = { name, addr, ip: '10.0.0.7', port: 7946, tags: {}, status: 'alive' as const }
+  return { ...identity, ...versions, statusLTime: 0, goneAtMs: 0, ...o }
 }
 
 test('`members --watch` names members that are new, changed or gone', () => {
@@ -44,15 +44,13 @@ test('`members --watch` names members that are new, changed or gone', () => {
 test('an event is printed as one line, whatever names it contains', () => {
   const event: RpcEventRecord = {
     fields: new Map(),
-    ...{
-      kind: 'user',
-      members: [],
-      name: 'a\nb',
-      payload: Buffer.from('x\ny'),
-      ltime: 3,
-      handle: 0,
-      coalesce: false,
-    },
+    kind: 'user',
+    members: [],
+    name: 'a\nb',
+    payload: Buffer.from('x\ny'),
+    ltime: 3,
+    handle: 0,
+    coalesce: false,
   }
   expect(eventText(event)).toBe('user a\uFFFDb ltime=3 coalesce=false payload="x\\ny"')
   expect(

@@ -54,23 +54,29 @@ async function printOwnDrains(socket: string, server: string): Promise<void> {
   print(`\nThis host is drained. To undo: muster drain --undo ${server}\n${drainsText(list)}`)
 }
 
+/** Formats the output of `muster status`. */
 export function statusText(status: AgentStatus): string {
   const { node, version, pid, services, balancer, findings, warnings = [] } = status
   const counts = Object.entries(status.members).filter(([, count]) => count > 0)
   const memberCounts = counts.map(([state, count]) => `${count} ${state}`).join(', ')
   const parts = [`node ${node}  muster ${version}  pid ${pid}  members: ${memberCounts}`]
   if (services.length > 0) {
-    const rows = services.map(one => [one.name, one.state, String(one.pid ?? '-'), one.reason ?? ''])
+    const rows = services.map(service => [
+      service.name,
+      service.state,
+      String(service.pid ?? '-'),
+      service.reason ?? '',
+    ])
     parts.push(formatTable([['SERVICE', 'STATE', 'PID', 'REASON'], ...rows]))
   }
   if (balancer !== undefined) parts.push(...balancerParts(balancer))
   // Newer agents send `findings`, and include the advice in `warnings`.
   const advice = findings === undefined ? (balancer?.advice ?? []) : []
-  if (advice.length > 0) parts.push(advice.map(one => `advice: ${one}`).join('\n'))
+  if (advice.length > 0) parts.push(advice.map(sentence => `advice: ${sentence}`).join('\n'))
   if (warnings.length > 0)
     parts.push(
       withoutQuoted(warnings)
-        .map(one => `warning: ${one}`)
+        .map(sentence => `warning: ${sentence}`)
         .join('\n'),
     )
   return printableLines(parts.join('\n\n')).trimEnd()
@@ -97,14 +103,14 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
       ...servers,
       ...staticServers.map(server => ({ ...server, reason, sessions: undefined, source: undefined })),
     ]
-    return all.map(one => [
+    return all.map(server => [
       pool,
-      one.name,
-      one.address,
-      one.state,
-      String(one.sessions ?? '-'),
-      ...from(one.source?.provider),
-      one.reason,
+      server.name,
+      server.address,
+      server.state,
+      String(server.sessions ?? '-'),
+      ...from(server.source?.provider),
+      server.reason,
     ])
   })
   parts.push(
@@ -119,7 +125,10 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
       parts.push(`pool ${name}: ${retries} requests were retried since the last start or reload`)
   }
   if (certificates.length > 0) parts.push(certificateTable(certificates))
-  const notes = [...guards.map(one => `guard: ${one}`), ...drifts.map(one => `drift: ${one}`)]
+  const notes = [
+    ...guards.map(sentence => `guard: ${sentence}`),
+    ...drifts.map(sentence => `drift: ${sentence}`),
+  ]
   if (notes.length > 0) parts.push(notes.join('\n'))
   return parts
 }

@@ -3,7 +3,9 @@ import type { WhyReport } from '../../api/index.ts'
 import { whyText } from './why.ts'
 
 const REPORT: WhyReport = {
-  ...{ what: 'web-2', node: 'lb-1', silent: [] },
+  what: 'web-2',
+  node: 'lb-1',
+  silent: [],
   verdict: {
     code: 'check-status',
     severity: 'wrong',

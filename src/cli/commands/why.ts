@@ -34,12 +34,13 @@ async function runWhy(what: string | undefined, options: ApiOptions): Promise<vo
   if (report.silent.length > 0) printMessage(`no answer from ${joinNames(report.silent)}`)
 }
 
+/** Formats the output of `muster why`: first the reason, then the facts. */
 export function whyText({ verdict, also, evidence, records }: WhyReport, nowMs: number): string {
   const parts = [printable(verdict.sentence)]
   // `-` marks what is wrong, and `+` all other findings.
   const others = also
-    .filter(one => !verdict.sentence.includes(one.sentence))
-    .map(one => `  ${one.severity === 'wrong' ? '-' : '+'} ${printable(one.sentence)}`)
+    .filter(finding => !verdict.sentence.includes(finding.sentence))
+    .map(finding => `  ${finding.severity === 'wrong' ? '-' : '+'} ${printable(finding.sentence)}`)
   if (others.length > 0) parts.push(['and also:', ...others].join('\n'))
   parts.push(...evidence.map(evidenceText))
   if (records.length > 0) parts.push(historyTable(records, nowMs))

@@ -33,6 +33,7 @@ export interface PortHolder {
   readonly unit: string | undefined
 }
 
+/** The result of checking whether the application can start. */
 export interface AppFacts {
   /** The user that will run the application. */
   readonly user: string

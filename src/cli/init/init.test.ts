@@ -109,8 +109,14 @@ test('only the line for a second balancer has the balancer key, and only a balan
 
 test('the file names the network interface and not its address, unless --bind is given', () => {
   const host = {
-    ...{ name: 'lb', ips: ['10.0.0.9'], interfaces: new Map([['10.0.0.9', 'eth0']]), ports: new Map() },
-    ...{ hasHaproxy: true, hasOwnHaproxyConfig: false, app: undefined, ring: undefined },
+    name: 'lb',
+    ips: ['10.0.0.9'],
+    interfaces: new Map([['10.0.0.9', 'eth0']]),
+    ports: new Map(),
+    hasHaproxy: true,
+    hasOwnHaproxyConfig: false,
+    app: undefined,
+    ring: undefined,
   }
   const yamlFor = (bind?: string) => musterYaml(planInit({ ...DEFAULTS, bind }, host, () => 'K').setup)
   expect(yamlFor()).toContain('interface: eth0')
@@ -156,7 +162,7 @@ test('a program that already listens on a port is named, for the site and for th
   expect(readFileSync(join(root, CONFIG_FILE), 'utf8')).toContain('port: auto')
 })
 
-test('the command that keeps the settings of an application also joins its cluster', () => {
+test('the command that keeps the settings of an application also joins its ring', () => {
   const ports = new Map([[3000, { process: 'node (pid 812)', unit: 'shop.service' }]])
   const host = {
     name: 'web-1',
@@ -211,8 +217,11 @@ test('a host that joins learns at once that its key or its name does not fit', a
   const deps = { clock: systemClock, random: systemRandom, log: silentLog }
   await using serf = await startSerf(
     {
-      ...{ name: hostname(), bind: { ip: '127.0.0.1', port: 0 }, profile: 'lan' },
-      ...{ tags: { role: 'balancer' }, keyring: new Keyring([key]) },
+      name: hostname(),
+      bind: { ip: '127.0.0.1', port: 0 },
+      profile: 'lan',
+      tags: { role: 'balancer' },
+      keyring: new Keyring([key]),
     },
     deps,
   )
@@ -243,7 +252,10 @@ test('three questions are enough, and a wrong answer is asked again', async () =
   const [input, output] = [new PassThrough(), new PassThrough()]
   input.write('app\n1\nnode app.js\n10.0.0.1\nKEY=\n')
   expect(await askQuestions(DEFAULTS, input, output)).toEqual({
-    ...{ balancer: false, run: 'node app.js', join: ['10.0.0.1'], key: 'KEY=' },
+    balancer: false,
+    run: 'node app.js',
+    join: ['10.0.0.1'],
+    key: 'KEY=',
   })
   input.end()
   await expect(askQuestions(DEFAULTS, input, output)).rejects.toThrow('Nothing was written')

@@ -42,6 +42,13 @@ export interface InitOptions {
 }
 
 export const DEFAULTS: InitOptions = {
-  ...{ balancer: false, listen: ':80', dir: '/', port: 3000, pool: 'web' },
-  ...{ ready: '/', domain: [], join: [], force: false },
+  balancer: false,
+  listen: ':80',
+  dir: '/',
+  port: 3000,
+  pool: 'web',
+  ready: '/',
+  domain: [],
+  join: [],
+  force: false,
 }

@@ -4,6 +4,7 @@ import type { HostFacts } from './host.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
 import type { Note, InitProblem } from './sentences.ts'
 
+/** The decision of `muster init`, before it writes anything. */
 export interface InitPlan {
   /** If there are any, nothing is written. */
   readonly problems: readonly InitProblem[]

@@ -4,6 +4,7 @@ import { askForMembers, Keyring, type PushPullNode } from '../../memberlist/inde
 import { decodeBase64, decodeTags } from '../../serf/index.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
 
+/** The result of asking the hosts of `--join`. */
 export interface RingFacts {
   /** The host that has answered, else the first one to join. */
   readonly peer: string

@@ -8,6 +8,7 @@ export interface ApiOptions extends OutputOptions {
   readonly socket?: string
 }
 
+/** Returns the path of the agent's socket: `--socket`, else the default. */
 export function socketOf(options: ApiOptions): string {
   return options.socket ?? defaultSocket(process.env)
 }

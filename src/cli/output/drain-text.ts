@@ -6,11 +6,11 @@ import { formatTable, printable } from './table.ts'
 export function progressText(drain: DrainReport): string {
   const { balancers, sessions, oldestMs, heldBack: poolWithSuspendedDrain, silent } = drain
   const namesOf = (some: DrainReport['balancers']) => joinNames(some.map(({ name }) => name))
-  const withSessions = namesOf(balancers.filter(one => one.sessions > 0))
-  const withCookies = namesOf(balancers.filter(one => one.bound && one.sessions === 0))
-  const withNewClients = namesOf(balancers.filter(one => one.open))
+  const withSessions = namesOf(balancers.filter(balancer => balancer.sessions > 0))
+  const withCookies = namesOf(balancers.filter(balancer => balancer.bound && balancer.sessions === 0))
+  const withNewClients = namesOf(balancers.filter(balancer => balancer.open))
   // Balancers in `withNewClients` are not repeated here.
-  const unconfirmed = namesOf(balancers.filter(one => !one.confirmed && !one.open))
+  const unconfirmed = namesOf(balancers.filter(balancer => !balancer.confirmed && !balancer.open))
   const oldest = oldestMs === undefined ? '' : `, oldest ${formatAge(oldestMs)}`
   const parts: string[] = []
   if (withSessions !== '')
@@ -25,14 +25,15 @@ export function progressText(drain: DrainReport): string {
   return parts.length === 0 ? 'nothing left' : parts.join('; ')
 }
 
+/** Formats the table of `muster drain --list`. */
 export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silent'>): string {
-  const rows = drains.map(one => {
-    const isSuspended = one.heldBack !== undefined
+  const rows = drains.map(drain => {
+    const isSuspended = drain.heldBack !== undefined
     const suspension = isSuspended ? 'in traffic: its pool has no other live server' : ''
-    const reason = [one.reason, suspension].filter(Boolean).join('; ')
-    const since = one.since.slice(0, 19).replace('T', ' ')
-    const oldest = one.oldestMs === undefined ? '-' : formatAge(one.oldestMs)
-    return [one.server, one.pool ?? 'all', one.by, since, String(one.sessions), oldest, reason]
+    const reason = [drain.reason, suspension].filter(Boolean).join('; ')
+    const since = drain.since.slice(0, 19).replace('T', ' ')
+    const oldest = drain.oldestMs === undefined ? '-' : formatAge(drain.oldestMs)
+    return [drain.server, drain.pool ?? 'all', drain.by, since, String(drain.sessions), oldest, reason]
   })
   const header = ['SERVER', 'POOL', 'BY', 'SINCE (UTC)', 'LEFT', 'OLDEST', 'REASON']
   const table = rows.length === 0 ? 'nothing is drained' : formatTable([header, ...rows])

@@ -26,6 +26,7 @@ const USAGE_ERRORS: ReadonlySet<string> = new Set([
   'BALANCER_CONFIG_REFUSED',
 ])
 
+/** Chooses the exit status by the `code` of the error. An unknown error gives 1. */
 export function exitCodeOf(thrown: unknown): number {
   const code = codeOf(thrown)
   if (USAGE_ERRORS.has(code) || isInvalidRequest(thrown)) return EXIT.usage
@@ -58,12 +59,14 @@ const HINTS: Readonly<Record<string, string>> = {
     "the agent has ended, or the request was invalid, for example its filter. See the agent's log",
 }
 
+/** Returns the message of an error, with advice if the message has none. */
 export function errorText(thrown: unknown): string {
   const hint = HINTS[codeOf(thrown)]
   const message = messageOf(thrown).trimEnd()
   return hint === undefined ? message : `${message}: ${hint}`
 }
 
+/** Prints an error without secrets, and sets the exit status. Does not end the process. */
 export function fail(thrown: unknown): void {
   process.stderr.write(`muster: ${printableLines(hideSecrets(errorText(thrown)))}\n`)
   process.exitCode = exitCodeOf(thrown)

@@ -50,6 +50,7 @@ export function printMessage(text: string): void {
   process.stderr.write(`${text}\n`)
 }
 
+/** Prints `data` with `-o json`, and otherwise `sentence` on standard error. */
 export function report(options: OutputOptions, sentence: string, data: object): void {
   if (formatOf(options) === 'json') printJson(data)
   else printMessage(sentence)

@@ -24,7 +24,9 @@ export function formatTable(
  */
 export function withoutQuoted(sentences: readonly string[]): string[] {
   const unique = [...new Set(sentences)]
-  return unique.filter(one => !unique.some(other => other !== one && other.includes(one)))
+  return unique.filter(
+    sentence => !unique.some(other => other !== sentence && other.includes(sentence)),
+  )
 }
 
 /** Characters that move the cursor, start a line, or change the direction of text. */

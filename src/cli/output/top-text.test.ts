@@ -13,14 +13,12 @@ function screenOf(note: string, size: Size): string[] {
     atMs: 0,
     traffic: { atMs: 0, total: figures, pools: { web: figures }, balancers: {} },
     report: {
-      ...{
-        node: 'lb',
-        hears: { alive: 3, all: 3 },
-        problems: [],
-        addresses: [],
-        balancers: [],
-        routes: [],
-      },
+      node: 'lb',
+      hears: { alive: 3, all: 3 },
+      problems: [],
+      addresses: [],
+      balancers: [],
+      routes: [],
       verdict: {
         harm: 'reserve',
         trouble: `web-2 ${note}.`,

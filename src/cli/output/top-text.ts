@@ -10,6 +10,7 @@ import { formatCount } from '../../base/index.ts'
 import { localIso } from './local-time.ts'
 import { formatTable, printable } from './table.ts'
 
+/** The size of the terminal, in characters. */
 export interface Size {
   readonly columns: number
   readonly rows: number
@@ -61,6 +62,7 @@ export function silenceLines(problem: string, last: ReportMoment, { columns }: S
   return lines.flatMap(line => wrap(line, columns))
 }
 
+/** Says which balancer made the report, when, and how many members it hears. */
 export function sourceText({ atMs, report: { name, node, hears } }: ReportMoment): string {
   const source = `${node} at ${timeOf(atMs)}, hears ${hears.alive} of ${formatCount(hears.all, 'member')}`
   return name === undefined ? source : `${name}: ${source}`

@@ -18,6 +18,7 @@ export interface Console {
   readonly runAgent: (input: ConfigInput, output: AgentOutput) => Promise<number>
 }
 
+/** The stream that gets the lines of the agent's log. */
 export interface LogOutput {
   write(line: string): unknown
   on(event: 'error', listener: () => void): unknown

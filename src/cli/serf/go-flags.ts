@@ -3,6 +3,7 @@ import { quote } from './go-text.ts'
 /** A `list` option collects all its values. For other kinds, the last value counts. */
 type FlagKind = 'boolean' | 'text' | 'list' | 'duration' | 'integer'
 
+/** The kind of each flag of a command, by its name. */
 export type FlagSpec = Readonly<Record<string, FlagKind>>
 
 interface FlagValues {
@@ -14,6 +15,7 @@ interface FlagValues {
   integer: number
 }
 
+/** The values of the flags that were given. */
 export type Flags<S extends FlagSpec> = { readonly [K in keyof S]?: FlagValues[S[K]] }
 
 type ParsedFlags<S extends FlagSpec> =
