@@ -222,7 +222,7 @@ export class ContainerWatcher {
     if (this.#host.hasBalancer || !isRunning) return []
     const unpublished = servers.filter(({ isPublished }) => !isPublished)
     return [...new Set(unpublished.map(({ port }) => port))].map(port => {
-      const problem = `other hosts cannot reach it, and this container has no balancer. Start the container with -p ${port}`
+      const problem = `other hosts cannot reach it, and this one has no balancer. Start the container with -p ${port}`
       return { label: `port ${port}`, problem }
     })
   }
