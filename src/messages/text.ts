@@ -18,16 +18,20 @@ const NAMES_MAX = 5
 const QUOTE_LENGTH_MAX = 160
 const LINE_LENGTH_MAX = 300
 const FIELD_LENGTH_MAX = 2_000
+const SENTENCE_LENGTH_MAX = 4_000
 
 /** A tag for template literals. The result is one printable line, whatever the fields contain. */
 export function say(parts: TemplateStringsArray, ...fields: readonly Field[]): string {
-  return String.raw({ raw: parts }, ...fields.map(field => textOf(field) ?? MISSING))
+  return join(
+    parts,
+    fields.map(field => textOf(field) ?? MISSING),
+  )
 }
 
 /** Like `say`, for a part that can be left out. The result is empty if a field is missing or empty. */
 export function ifKnown(parts: TemplateStringsArray, ...fields: readonly Field[]): string {
   const texts = fields.map(textOf)
-  return texts.every(Boolean) ? String.raw({ raw: parts }, ...texts) : ''
+  return texts.every(Boolean) ? join(parts, texts) : ''
 }
 
 /** Formats a duration, such as `42 s`. */
@@ -69,6 +73,10 @@ export function joinNames(names: readonly string[]): string {
 /** Replaces each run of white space by one space. */
 export function toOneLine(text: string): string {
   return text.replace(/\s+/g, ' ').trim()
+}
+
+function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[]): string {
+  return shorten(String.raw({ raw: parts }, ...texts), SENTENCE_LENGTH_MAX)
 }
 
 /** @returns undefined for an empty list, and for all that is not a `Field` */
