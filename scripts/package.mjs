@@ -78,7 +78,7 @@ function manual() {
     return `.EX\n${escaped.replace(/^(?=[.'])/gm, '\\&')}\n.EE\n`
   }
   const overview = muster('--help')
-  const commands = overview.split('\nCommands:\n')[1].matchAll(/^ {2}([\w-]+)/gm)
+  const commands = overview.matchAll(/^ {2}([a-z][\w-]*)/gm) // options start with a dash
   const names = [...commands].map(([, name]) => name).filter(name => name !== 'serf' && name !== 'help')
   const sections = names.map(
     name => `.SH MUSTER ${name.toUpperCase()}\n${asIs(muster(name, '--help'))}`,
