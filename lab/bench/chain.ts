@@ -179,8 +179,8 @@ export class Chain implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const one of this.#supervising) one.child.kill('SIGTERM') // killed, it would leave its services running
-    const stopped = Promise.all(this.#supervising.map(one => one.exited))
+    for (const service of this.#supervising) service.child.kill('SIGTERM') // killed, it would leave its services running
+    const stopped = Promise.all(this.#supervising.map(agent => agent.exited))
     await Promise.race([stopped, pause(STOP_MS, undefined, { ref: false })])
     await this.#tier[Symbol.asyncDispose]()
     await killAll(`${this.#tier.directory}/`, 'haproxy.cfg')
@@ -227,7 +227,7 @@ export class Chain implements AsyncDisposable {
     this.#supervising.push(agent)
     const webPid = async (): Promise<number> => {
       const status: AgentStatus = await apiRequest(socket, 'GET /v1/status')
-      const pid = status.services.find(one => one.name === 'web')?.pid
+      const pid = status.services.find(service => service.name === 'web')?.pid
       if (pid === undefined) throw new Error(`n${host} has no web process`)
       return pid
     }
@@ -241,7 +241,7 @@ export class Chain implements AsyncDisposable {
 }
 
 /** Waits for the end of a process that was told to end. @throws when it takes longer than `withinMs` */
-export async function ended(one: TestProcess, withinMs: number): Promise<void> {
-  if (one.child.exitCode !== null || one.child.signalCode !== null) return
-  await once(one.child, 'exit', { signal: AbortSignal.timeout(withinMs) })
+export async function ended(started: TestProcess, withinMs: number): Promise<void> {
+  if (started.child.exitCode !== null || started.child.signalCode !== null) return
+  await once(started.child, 'exit', { signal: AbortSignal.timeout(withinMs) })
 }

@@ -104,7 +104,10 @@ async function startHost(bench: Bench, docker: TestEngine, services: object) {
   const path = (name: string) => join(bench.directory, name)
   const socket = path('agent.sock')
   const config = {
-    ...{ services, state_dir: path('state'), run_dir: path('run'), api: { socket } },
+    services,
+    state_dir: path('state'),
+    run_dir: path('run'),
+    api: { socket },
     cluster: { bind: '127.0.0.1:7946', rpc: false },
     docker: { socket: docker.socket },
     balancer: { frontends: { http: { bind: '127.0.0.1:8080', pool: 'web' } }, pools: { web: {} } },

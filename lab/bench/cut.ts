@@ -36,14 +36,14 @@ export async function cutTable(bench: Bench): Promise<void> {
     Promise.all(rigs.map(rig => cut(rig.hosts, rig.handMade, HOSTS + CUT_HOST))),
   ])
   bench.each('cut', { ours, theirs })
-  const [out, failed] = [ours.map(one => one.out), ours.map(one => one.failed)]
-  const serfs = theirs.map(one => one.failed)
+  const [out, failed] = [ours.map(times => times.out), ours.map(times => times.failed)]
+  const serfs = theirs.map(times => times.failed)
   console.log(head(`host cut to …, ms (n=${RIGS})`, 'hand-made'))
   console.log(
     row(
       'out of the traffic',
       out,
-      theirs.map(one => one.out),
+      theirs.map(times => times.out),
     ),
   )
   console.log(head('… beside Serf', 'serf'))

@@ -34,18 +34,18 @@ const CASES: readonly Case[] = [
 
 export async function emptyTable(bench: Bench): Promise<void> {
   let taken = 0
-  const replaced = (make: Make, one: Case) => untilWhole(make, one, HOSTS * taken++, bench)
+  const replaced = (make: Make, situation: Case) => untilWhole(make, situation, HOSTS * taken++, bench)
   const ours: number[][] = []
-  for (const one of CASES) {
-    bench.note(`muster: an empty balancer ${one.name}`)
+  for (const situation of CASES) {
+    bench.note(`muster: an empty balancer ${situation.name}`)
     const times: number[] = []
-    for (let i = 0; i < REPETITIONS; i++) times.push(await replaced('muster', one))
+    for (let i = 0; i < REPETITIONS; i++) times.push(await replaced('muster', situation))
     ours.push(times)
   }
   // Mostly waiting, for up to a minute: all side by side.
   bench.note('hand-made: an empty balancer')
-  const each = CASES.map(one =>
-    Promise.all(Array.from({ length: REPETITIONS }, () => replaced('hand-made', one))),
+  const each = CASES.map(situation =>
+    Promise.all(Array.from({ length: REPETITIONS }, () => replaced('hand-made', situation))),
   )
   const theirs = await Promise.all(each)
   bench.each('empty', { ours, theirs })

@@ -62,8 +62,16 @@ const newest = (await again.read({ limit: 1 })).records[0]
 await again.close()
 const kept = (newest?.index ?? 0) - (oldest?.index ?? 0)
 const cost: JournalCost = {
-  ...{ recordsPerSecond: records / seconds, appendUs, bytesPerRecord: bytes / kept, mib: mib(bytes) },
-  ...{ heapMib, residentMib, openMs, atMs, newestMs, byNameMs },
+  recordsPerSecond: records / seconds,
+  appendUs,
+  bytesPerRecord: bytes / kept,
+  mib: mib(bytes),
+  heapMib,
+  residentMib,
+  openMs,
+  atMs,
+  newestMs,
+  byNameMs,
 }
 console.log(JSON.stringify(cost))
 
@@ -91,14 +99,23 @@ function entryOf(i: number): JournalEntry {
       tags: { 'pool.web': '3000*1', dc: 'lausanne' },
     }
     return {
-      ...{ kind: 'member', event: 'update', member: `web-${n}`, seenBy: 'lb-1' },
-      ...{ before: member, after: { ...member, tags: { 'pool.web': '3000*1!', dc: 'lausanne' } } },
+      kind: 'member',
+      event: 'update',
+      member: `web-${n}`,
+      seenBy: 'lb-1',
+      before: member,
+      after: { ...member, tags: { 'pool.web': '3000*1!', dc: 'lausanne' } },
     }
   }
   const [ready, drain] = ['ready', 'drain'].map(state => ({ state, weight: 1 }))
   const after = (i % 2 === 0 ? ready : drain) ?? null
   return {
-    ...{ kind: 'receipt', id: `${i}`, actor: 'muster', method: 'runtime', reasons: [], tookMs: 2.4 },
+    kind: 'receipt',
+    id: `${i}`,
+    actor: 'muster',
+    method: 'runtime',
+    reasons: [],
+    tookMs: 2.4,
     causes: [{ what: 'member-update', member: place.server, seenBy: 'lb-1' }],
     commands: [`set server web/slot${n} state drain`],
     changes: [{ ...place, before: i < 0 ? null : (ready ?? null), after, reason: 'its member drains' }],

@@ -88,7 +88,7 @@ async function costOf(browser: Browser, link: string, content: string, agentPid:
   const usedMs = async () => {
     const { processInfo } = await session.send('SystemInfo.getProcessInfo')
     return {
-      browser: 1_000 * processInfo.reduce((sum, one) => sum + one.cpuTime, 0),
+      browser: 1_000 * processInfo.reduce((sum, info) => sum + info.cpuTime, 0),
       agent: processorMs(agentPid),
     }
   }

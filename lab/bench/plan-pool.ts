@@ -53,12 +53,10 @@ export class BenchPool implements AsyncDisposable {
         pools: { web: { slots, check: { interval: CHECK_INTERVAL } } },
         frontends: { www: { bind: '127.0.195.1:8080', pool: 'web' } },
       }),
-      ...{
-        template,
-        configPath: join(directory, 'haproxy.cfg'),
-        runDir: directory,
-        reloadSpacingMs: 0,
-      },
+      template,
+      configPath: join(directory, 'haproxy.cfg'),
+      runDir: directory,
+      reloadSpacingMs: 0,
       node: { name: 'lb', ip: '127.0.195.1' },
     }
     const deps = { clock: systemClock, random: systemRandom, log: silentLog, haproxyProcess }
@@ -100,8 +98,14 @@ export function serversOf(count: number): WantedServer[] {
   return Array.from({ length: count }, (_, at) => {
     const ip = `127.100.${Math.floor(at / PER_NET)}.${1 + (at % PER_NET)}`
     return {
-      ...{ pool: 'web', name: `web-${at}`, host: `web-${at}`, ip, port: PORT, weight: 1 },
-      ...{ state: 'ready', liveness: 'alive' },
+      pool: 'web',
+      name: `web-${at}`,
+      host: `web-${at}`,
+      ip,
+      port: PORT,
+      weight: 1,
+      state: 'ready',
+      liveness: 'alive',
     }
   })
 }

@@ -125,9 +125,9 @@ async function manyCost(directory: string): Promise<ManyCost> {
   }
   await pool[Symbol.asyncDispose]()
   const eachReloadMs = await reloadedMs(`${directory}/n`, all)
-  const one = { addMs, drainMs, removeMs }
+  const single = { addMs, drainMs, removeMs }
   return {
-    ...one,
+    ...single,
     addAtOnceMs,
     drainAtOnceMs,
     removeAtOnceMs,

@@ -10,7 +10,7 @@ export function processorMs(pid: number): number {
   const ns = threads.map(id =>
     Number(readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8').split(' ')[0]),
   )
-  return ns.reduce((sum, one) => sum + one, 0) / 1e6
+  return ns.reduce((sum, threadNs) => sum + threadNs, 0) / 1e6
 }
 
 /** The same, with all children that it has waited for: handlers, and what they ran. */

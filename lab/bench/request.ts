@@ -171,11 +171,9 @@ async function withMuster(
   const web = tls ? { server_tls: { verify: 'none' as const } } : {}
   const config = {
     ...settingsOf({ pools: { web }, frontends: { www: { bind: SITE, pool: 'web' } } }),
-    ...{
-      configPath: join(directory, 'haproxy.cfg'),
-      runDir: directory,
-      node: { name: 'lb', ip: '127.0.67.1' },
-    },
+    configPath: join(directory, 'haproxy.cfg'),
+    runDir: directory,
+    node: { name: 'lb', ip: '127.0.67.1' },
   }
   const balancer = await startBalancer(config, {
     clock: systemClock,
@@ -185,8 +183,14 @@ async function withMuster(
   try {
     balancer.setServers(
       SERVERS.map(ip => ({
-        ...{ pool: 'web', name: ip, host: ip, ip, port: PORT, weight: 1 },
-        ...{ state: 'ready', liveness: 'alive' },
+        pool: 'web',
+        name: ip,
+        host: ip,
+        ip,
+        port: PORT,
+        weight: 1,
+        state: 'ready',
+        liveness: 'alive',
       })),
     )
     const ready = () =>
@@ -219,7 +223,7 @@ async function costOf(directory: string, method: 'GET' | 'POST', ...pids: number
 const DEFAULTS = [
   'defaults',
   '    mode http',
-  ...['client', 'server', 'connect'].map(one => `    timeout ${one} 30s`),
+  ...['client', 'server', 'connect'].map(phase => `    timeout ${phase} 30s`),
 ]
 
 function startHaproxy(directory: string, name: string, lines: readonly string[]) {

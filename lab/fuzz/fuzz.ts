@@ -51,10 +51,13 @@ export async function fuzz(
   const startMs = performance.now()
   const results = await Promise.all(crew.map(member => runSome(member, stretches, target, o)))
   const all = results.flat()
-  const slowest = all.reduce((worst, { slowest: one }) => (one.ms > worst.ms ? one : worst), {
-    nth: 0,
-    ms: 0,
-  })
+  const slowest = all.reduce(
+    (worst, { slowest: candidate }) => (candidate.ms > worst.ms ? candidate : worst),
+    {
+      nth: 0,
+      ms: 0,
+    },
+  )
   const growth = Math.max(
     ...results.map(some => (some.at(-1)?.heapBytes ?? 0) - (some[0]?.heapBytes ?? 0)),
   )

@@ -116,8 +116,8 @@ function say({ target, accepted, refused, slowest, heapGrowthBytes, ms }: Report
 }
 
 function sumUp(reports: readonly Report[], failed: number, tookSeconds: number): void {
-  const accepted = reports.reduce((sum, one) => sum + one.accepted, 0)
-  const refused = reports.reduce((sum, one) => sum + one.refused, 0)
+  const accepted = reports.reduce((sum, report) => sum + report.accepted, 0)
+  const refused = reports.reduce((sum, report) => sum + report.refused, 0)
   const verdict = failed === 0 ? 'none escaped' : `${failed} decoders failed`
   const counts = `${accepted + refused} cases in ${tookSeconds.toFixed(0)} s: ${accepted} read, ${refused} refused`
   console.log(`${counts}, ${verdict}; seed ${seed}`)

@@ -21,71 +21,63 @@ export function mutateText(bytes: Uint8Array, words: readonly string[], from: So
 
 /** Texts that break readers. */
 const EXTREMES = [
-  ...[
-    '',
-    '\0',
-    '\n',
-    '\r\n',
-    '\r',
-    '\t',
-    ' ',
-    '\u2028',
-    '\ufeff',
-    '\ud800',
-    '\u202e',
-    '🦫',
-    '"',
-    "'",
-    '\\',
-    '\\u0000',
-  ],
-  ...[
-    ':',
-    ': ',
-    ',',
-    '-',
-    '- ',
-    '#',
-    '%',
-    '&a',
-    '*a',
-    '!!binary',
-    '|',
-    '>',
-    '{',
-    '}',
-    '[',
-    ']',
-    '(',
-    ')',
-    '~',
-    '?',
-  ],
-  ...[
-    'null',
-    'true',
-    'NaN',
-    '-1',
-    '1e999',
-    '0x7fffffff',
-    '99999999999999999999',
-    '1.5',
-    '.inf',
-    '=',
-    '<<',
-    '@',
-    '`',
-  ],
-  ...[
-    '__proto__',
-    'constructor',
-    'toString',
-    'hasOwnProperty',
-    '../..',
-    '/dev/null',
-    'x'.repeat(300),
-    '0'.repeat(100),
-  ],
+  '',
+  '\0',
+  '\n',
+  '\r\n',
+  '\r',
+  '\t',
+  ' ',
+  '\u2028',
+  '\ufeff',
+  '\ud800',
+  '\u202e',
+  '🦫',
+  '"',
+  "'",
+  '\\',
+  '\\u0000',
+  ':',
+  ': ',
+  ',',
+  '-',
+  '- ',
+  '#',
+  '%',
+  '&a',
+  '*a',
+  '!!binary',
+  '|',
+  '>',
+  '{',
+  '}',
+  '[',
+  ']',
+  '(',
+  ')',
+  '~',
+  '?',
+  'null',
+  'true',
+  'NaN',
+  '-1',
+  '1e999',
+  '0x7fffffff',
+  '99999999999999999999',
+  '1.5',
+  '.inf',
+  '=',
+  '<<',
+  '@',
+  '`',
+  '__proto__',
+  'constructor',
+  'toString',
+  'hasOwnProperty',
+  '../..',
+  '/dev/null',
+  'x'.repeat(300),
+  '0'.repeat(100),
 ]
 const NUMBERS = [
   '0',
@@ -140,9 +132,11 @@ function linesChanged(text: string, { random, corpus }: Source): string {
 
 function numberChanged(text: string, random: Random): string {
   const found = [...text.matchAll(/\d+/g)]
-  const one = found[random.below(found.length || 1)]
-  if (one === undefined) return inserted(text, chosen(NUMBERS, random), random)
-  return text.slice(0, one.index) + chosen(NUMBERS, random) + text.slice(one.index + one[0].length)
+  const match = found[random.below(found.length || 1)]
+  if (match === undefined) return inserted(text, chosen(NUMBERS, random), random)
+  return (
+    text.slice(0, match.index) + chosen(NUMBERS, random) + text.slice(match.index + match[0].length)
+  )
 }
 
 /** Many brackets that are never closed, or few. */
@@ -158,7 +152,7 @@ function inserted(text: string, word: string, random: Random): string {
 
 function wordReplaced(text: string, word: string, random: Random): string {
   const found = [...text.matchAll(/[\w.-]+/g)]
-  const one = found[random.below(found.length || 1)]
-  if (one === undefined) return word
-  return text.slice(0, one.index) + word + text.slice(one.index + one[0].length)
+  const match = found[random.below(found.length || 1)]
+  if (match === undefined) return word
+  return text.slice(0, match.index) + word + text.slice(match.index + match[0].length)
 }

@@ -88,26 +88,48 @@ export class TestAuthority implements AsyncDisposable {
     const at = (port: number) => `${this.#ip}:${port}`
     const [certificate, privateKey] = [this.settings.ca, this.#path('tls.key')]
     await tier.exec(
-      ...['openssl', 'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes'],
-      ...['-subj', '/CN=pebble', '-addext', `subjectAltName=IP:${this.#ip}`, '-days', '1'],
-      ...['-keyout', privateKey, '-out', certificate],
+      'openssl',
+      'req',
+      '-x509',
+      '-newkey',
+      'ec',
+      '-pkeyopt',
+      'ec_paramgen_curve:P-256',
+      '-nodes',
+      '-subj',
+      '/CN=pebble',
+      '-addext',
+      `subjectAltName=IP:${this.#ip}`,
+      '-days',
+      '1',
+      '-keyout',
+      privateKey,
+      '-out',
+      certificate,
     )
     writeFileSync(this.#path('resolv.conf'), `nameserver ${this.#ip}\n`)
     await tier.exec('mount', '--bind', this.#path('resolv.conf'), '/etc/resolv.conf') // only in the tier's namespace
     const pebble = {
-      ...{ listenAddress: at(PORTS.pebble), managementListenAddress: at(PORTS.management) },
-      ...{ certificate, privateKey, httpPort: 80, tlsPort: 443, certificateValidityPeriod: lifetimeS },
+      listenAddress: at(PORTS.pebble),
+      managementListenAddress: at(PORTS.management),
+      certificate,
+      privateKey,
+      httpPort: 80,
+      tlsPort: 443,
+      certificateValidityPeriod: lifetimeS,
     }
     writeFileSync(this.#path('pebble.json'), JSON.stringify({ pebble }))
     tier.run('dns', [
-      ...[
-        programPath('pebble-challtestsrv'),
-        '-dns01',
-        at(PORTS.dns),
-        '-management',
-        at(PORTS.records),
-      ],
-      ...['-http01=', '-https01=', '-tlsalpn01=', '-defaultIPv4=', '-defaultIPv6='],
+      programPath('pebble-challtestsrv'),
+      '-dns01',
+      at(PORTS.dns),
+      '-management',
+      at(PORTS.records),
+      '-http01=',
+      '-https01=',
+      '-tlsalpn01=',
+      '-defaultIPv4=',
+      '-defaultIPv6=',
     ])
     // As by default, pebble refuses 5 % of all nonces, and forgets half of all authorizations.
     const env = {

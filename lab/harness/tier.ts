@@ -251,11 +251,9 @@ export class Tier implements AsyncDisposable {
         bind: this.gossip(host),
         ...config.cluster,
       },
-      ...{
-        state_dir: join(directory, 's'),
-        run_dir: join(directory, 'r'),
-        api: { socket: join(directory, 'a.sock'), ...config.api },
-      },
+      state_dir: join(directory, 's'),
+      run_dir: join(directory, 'r'),
+      api: { socket: join(directory, 'a.sock'), ...config.api },
     }
     writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(whole, undefined, 2)) // JSON is YAML
     return this.startAgain(name, host, env)
@@ -267,13 +265,13 @@ export class Tier implements AsyncDisposable {
     const socket = join(directory, 'a.sock')
     const command = [this.node, this.program, 'agent', '--config-file', join(directory, 'muster.yaml')]
     return {
-      ...{
-        kind: 'muster',
-        name,
-        rpc: `${this.ip(host)}:${this.ports.rpc}`,
-        address: this.gossip(host),
-      },
-      ...{ directory, socket, process: this.run(name, command, env, host) },
+      kind: 'muster',
+      name,
+      rpc: `${this.ip(host)}:${this.ports.rpc}`,
+      address: this.gossip(host),
+      directory,
+      socket,
+      process: this.run(name, command, env, host),
       status: () => apiRequest(socket, 'GET /v1/status'),
     }
   }

@@ -21,12 +21,12 @@ export function drawFault(ring: SoakRing, random: Random): Fault {
   return draw(ring, random)
 }
 
-function one(ring: SoakRing, random: Random): Host {
+function anyHost(ring: SoakRing, random: Random): Host {
   return ring.hosts[random.below(ring.hosts.length)] as Host
 }
 
 const kill: Draw = (ring, random) => {
-  const host = one(ring, random)
+  const host = anyHost(ring, random)
   return {
     what: `kill ${host.name}`,
     async begin() {
@@ -45,7 +45,7 @@ function disorder(
   end: (ring: SoakRing, host: Host) => Promise<unknown>,
 ): Draw {
   return (ring, random) => {
-    const host = one(ring, random)
+    const host = anyHost(ring, random)
     return {
       what: what(host.name),
       async begin() {
@@ -83,7 +83,7 @@ const deafen = disorder(
 
 /** A fifth of what one host is sent is lost; it stays a member. */
 const lose: Draw = (ring, random) => {
-  const host = one(ring, random)
+  const host = anyHost(ring, random)
   const rule = [
     'INPUT',
     '-i',
@@ -109,7 +109,7 @@ const lose: Draw = (ring, random) => {
 }
 
 const leaveAndReturn: Draw = (ring, random) => {
-  const host = one(ring, random)
+  const host = anyHost(ring, random)
   return {
     what: `${host.name} leaves`,
     async begin() {
@@ -121,7 +121,7 @@ const leaveAndReturn: Draw = (ring, random) => {
 }
 
 const rotate: Draw = (ring, random) => {
-  const host = one(ring, random)
+  const host = anyHost(ring, random)
   return {
     what: `rotate the key at ${host.name}`,
     async begin() {
@@ -135,7 +135,7 @@ const rotate: Draw = (ring, random) => {
 }
 
 const retag: Draw = (ring, random) => {
-  const host = one(ring, random)
+  const host = anyHost(ring, random)
   const value = String(random.below(1_000_000))
   return {
     what: `tag ${host.name} with release=${value}`,
@@ -147,7 +147,7 @@ const retag: Draw = (ring, random) => {
 }
 
 const ask: Draw = (ring, random) => {
-  const host = one(ring, random)
+  const host = anyHost(ring, random)
   return {
     what: `ask everybody from ${host.name}`,
     async begin() {

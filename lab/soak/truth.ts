@@ -17,7 +17,7 @@ export async function discord(ring: SoakRing): Promise<string | undefined> {
   const found = await Promise.all(
     asked.map(async host => discordOf(host, await ring.members(host), ring.hosts)),
   )
-  return found.find(one => one !== undefined)
+  return found.find(difference => difference !== undefined)
 }
 
 function discordOf(

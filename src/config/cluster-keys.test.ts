@@ -74,9 +74,7 @@ test.each(Object.entries(SAMPLES))(
 test('the agent uses every setting of `cluster`', () => {
   const src = fileURLToPath(new URL('../', import.meta.url))
   const texts = readdirSync(src, { recursive: true, encoding: 'utf8' })
-    .filter(
-      name => name.endsWith('.ts') && !name.endsWith('.test.ts') && !name.startsWith('config/'),
-    )
+    .filter(name => name.endsWith('.ts') && !name.endsWith('.test.ts') && !name.startsWith('config/'))
     .map(name => readFileSync(`${src}${name}`, 'utf8'))
   const { engine: _, ...gossip } = SAMPLES
   const told = Object.keys(

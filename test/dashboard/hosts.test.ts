@@ -38,7 +38,7 @@ test("a host tells another one what a service's children use, and from which rel
   release('release-2')
   const { cpu, memory, disk, services } = await eventually(
     ask,
-    ({ services: [one] }) => Number(one?.memoryBytes) > 1e8 && Number(one?.cpu) > 0,
+    ({ services: [service] }) => Number(service?.memoryBytes) > 1e8 && Number(service?.cpu) > 0,
   )
   expect(services).toMatchObject([{ name: 'app', version: running }])
   expect(services[0]?.startedAtMs).toBeGreaterThan(Date.now() - performance.now())

@@ -97,7 +97,7 @@ async function checkTrouble(name: string, isThorough: boolean): Promise<void> {
   const shown = await eventually(allShown, all => all.some(fits))
   const { headline, isRed } = shown.find(fits) as Shown
   if (trouble.harm !== undefined) expect(isRed).toBe(trouble.harm === 'users')
-  const namedMs = (shown.find(one => one.headline.includes('web-2'))?.atMs ?? 0) - causedMs
+  const namedMs = (shown.find(seen => seen.headline.includes('web-2'))?.atMs ?? 0) - causedMs
   const { next } = trouble
   if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
   if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
@@ -152,7 +152,7 @@ test('the slider and muster history --at say what the page showed live', { tags:
   const live = await allShown()
   for (const atMs of moments) {
     // A headline needs a moment to reach the browser, so two can be right at a change.
-    const indexAt = (ms: number) => live.findLastIndex(one => one.atMs <= ms)
+    const indexAt = (ms: number) => live.findLastIndex(seen => seen.atMs <= ms)
     const showed = live.slice(indexAt(atMs), indexAt(atMs + 200) + 1).map(({ headline }) => headline)
     await page.evaluate(`location.hash = 'at=${atMs}'`)
     await page.getByText('this page said').waitFor()

@@ -61,7 +61,7 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   )
   const member = await plain(tier, 'web-11', 11)
   await plain(tier, 'web-12', 12)
-  for (const one of [first, second]) await untilReady(one, ['web-11', 'web-12'])
+  for (const lb of [first, second]) await untilReady(lb, ['web-11', 'web-12'])
 
   const drained = await muster(second, 'drain', 'web-11', '--reason', 'new disk', '-o', 'json')
   expect(drained.exit, drained.stderr).toBe(0)
@@ -69,11 +69,11 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
     done: boolean
     balancers: { name: string; confirmed: boolean }[]
   }
-  const confirmed = report.balancers.filter(one => one.confirmed).map(one => one.name)
+  const confirmed = report.balancers.filter(answer => answer.confirmed).map(answer => answer.name)
   expect(new Set(confirmed)).toEqual(new Set(['lb-1', 'lb-2']))
-  for (const [at, one] of [first, second].entries()) {
-    expect(await stateOn(one, 'web-11')).toMatchObject({ state: 'drain' })
-    expect((await stateOn(one, 'web-11'))?.reason).toMatch(
+  for (const [at, lb] of [first, second].entries()) {
+    expect(await stateOn(lb, 'web-11')).toMatchObject({ state: 'drain' })
+    expect((await stateOn(lb, 'web-11'))?.reason).toMatch(
       /^drained by \S+@lb-2 since .*new disk; to undo/,
     )
     expect(await askMany(siteOf(tier, at + 1))).toEqual(['web-12'])
@@ -90,9 +90,9 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   await member.process.exited
   await tier.serf('web-11', 11, ['-tag', 'role=backend', ...tier.joinQuickly()])
   const third = balancerOn(tier, 3)
-  for (const one of [next, second, third]) {
+  for (const lb of [next, second, third]) {
     await eventually(
-      () => stateOn(one, 'web-11'),
+      () => stateOn(lb, 'web-11'),
       server => server?.state === 'drain' && server.reason.includes('new disk'),
     )
   }
@@ -108,7 +108,7 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
 
   const undone = await muster(next, 'drain', '--undo', 'web-11')
   expect(undone.exit, undone.stderr).toBe(0)
-  for (const one of [next, second, third]) await untilReady(one, ['web-11', 'web-12'])
+  for (const lb of [next, second, third]) await untilReady(lb, ['web-11', 'web-12'])
   expect((await muster(second, 'drain')).stdout).toContain('nothing is drained')
   expect((await muster(second, 'drain', '--undo', 'web-11')).exit).toBe(1)
 })
@@ -261,26 +261,24 @@ test.concurrent('a balancer confirms the drain of its own service, also with a r
     node: { tags: { role: 'balancer' } },
     cluster: { ...LOCAL, join: [tier.gossip(1)] },
     balancer: {
-      ...{
-        stats: `${tier.ip(3)}:1936`,
-        frontends: { http: { bind: `${tier.ip(3)}:8080`, pool: 'web' } },
-      },
+      stats: `${tier.ip(3)}:1936`,
+      frontends: { http: { bind: `${tier.ip(3)}:8080`, pool: 'web' } },
       pools: { web: { check: { http: '/', interval: '300ms' }, min_servers: 0 } },
     },
     services: tier.services('lb-3', 3),
   })
   await plain(tier, 'web-11', 11)
-  for (const one of [first, second]) await untilReady(one, ['lb-3', 'web-11'])
+  for (const lb of [first, second]) await untilReady(lb, ['lb-3', 'web-11'])
   const drained = await muster(first, 'drain', 'web-11', '--reason', 'by way of serf')
   expect(drained.exit, drained.stderr).toBe(0)
   expect(drained.stderr).toContain('no request is open on')
-  for (const one of [first, second])
-    expect(await stateOn(one, 'web-11')).toMatchObject({
+  for (const lb of [first, second])
+    expect(await stateOn(lb, 'web-11')).toMatchObject({
       state: 'drain',
       reason: expect.stringMatching('@lb-1 since'),
     })
   expect((await muster(second, 'drain', '--undo', 'web-11')).exit).toBe(0)
-  for (const one of [first, second]) await untilReady(one, ['lb-3', 'web-11'])
+  for (const lb of [first, second]) await untilReady(lb, ['lb-3', 'web-11'])
   await tier.signal('lb-3', 'TERM')
   expect(await second.process.exited).toBe(0)
   expect(second.process.output).not.toMatch(

@@ -32,7 +32,9 @@ interface BalancerOptions extends MusterConfig {
 
 function balancerOf(tier: Tier, host: number, { tls, template }: BalancerOptions): object {
   const frontend = {
-    ...{ bind: `${tier.ip(host)}:80`, pool: 'web', redirect_to_https: true },
+    bind: `${tier.ip(host)}:80`,
+    pool: 'web',
+    redirect_to_https: true,
     tls: { bind: `${tier.ip(host)}:443`, hosts: [NAME], ...tls },
   }
   return {

@@ -56,7 +56,9 @@ test('2,000 servers join at once, and one that leaves then takes a few socket co
       frontends: { www: { bind: '127.0.60.1:21960', pool: 'web' } },
       pools: { web: { check: { interval: '10s' } } }, // this process answers all checks
     }),
-    ...{ configPath, runDir: directory, node: { name: 'lb', ip: '127.0.60.1' } },
+    configPath,
+    runDir: directory,
+    node: { name: 'lb', ip: '127.0.60.1' },
   }
   const deps = { clock: systemClock, random: systemRandom, log: silentLog, haproxyProcess }
   const balancer = scope.use(await startBalancer(config, deps))

@@ -53,7 +53,9 @@ test('muster prints data to standard output and messages to standard error, and 
     exit: 0,
   })
   expect(await muster('event', '-coalesce=false', 'deploy', 'v1')).toEqual({
-    ...{ stdout: '', stderr: "Event 'deploy' dispatched! Coalescing enabled: false\n", exit: 0 },
+    stdout: '',
+    stderr: "Event 'deploy' dispatched! Coalescing enabled: false\n",
+    exit: 0,
   })
   expect(await muster('query', '-timeout', '3s', 'load')).toEqual({
     stdout: "Response from 'n1': a\nb\n",
@@ -133,9 +135,9 @@ test('muster monitor and muster members -watch run until Ctrl-C and exit with 0'
     [process.execPath, MUSTER, 'serf', 'monitor', '-log-level=err'],
     env,
   )
-  const heard = (one: TestProcess, text: string) =>
+  const heard = (command: TestProcess, text: string) =>
     eventually(
-      () => one.output,
+      () => command.output,
       output => output.includes(text),
     )
   await Promise.all([heard(watch, 'n1'), heard(monitor, 'starting')])
@@ -148,9 +150,9 @@ test('muster monitor and muster members -watch run until Ctrl-C and exit with 0'
   expect(watch.output).toMatch(
     /^n1 {2}127\.0\.72\.1:7946 {2}alive {2}role=web\n\S+Z {2}n1 {2}updated .*release=7/,
   )
-  expect(await Promise.all([watch, monitor, serfMonitor].map(one => one.end('SIGINT')))).toEqual([
-    0, 0, 0,
-  ])
+  expect(
+    await Promise.all([watch, monitor, serfMonitor].map(command => command.end('SIGINT'))),
+  ).toEqual([0, 0, 0])
 })
 
 test("a link named serf behaves like Serf's command, exit status included", async () => {

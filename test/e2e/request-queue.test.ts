@@ -38,9 +38,11 @@ test.each(['slots', 'named'])(
       now => now > good + 200,
     )
     const { lost, doubled, failures, latencies } = await verdictOn(tier, load)
-    expect({ lost, doubled, failures: failures.filter(one => one.countedAs === 'lost') }).toEqual(
-      NOTHING,
-    )
+    expect({
+      lost,
+      doubled,
+      failures: failures.filter(failure => failure.countedAs === 'lost'),
+    }).toEqual(NOTHING)
     expect(latencies.maxMs).toBeGreaterThan(1_000) // requests waited, and no other server answered them
   },
 )
@@ -76,7 +78,9 @@ test('when all servers of a site with 600 requests a second are frozen for 8 s, 
   load.killEnds()
   for (const name of names) await load.untilServed(name)
   const { lost, doubled, failures, latencies } = await verdictOn(tier, load)
-  expect({ lost, doubled, failures: failures.filter(one => one.countedAs === 'lost') }).toEqual(NOTHING)
+  expect({ lost, doubled, failures: failures.filter(failure => failure.countedAs === 'lost') }).toEqual(
+    NOTHING,
+  )
   expect(latencies.maxMs).toBeGreaterThan(FROZEN_MS / 2)
   expect((await memoryMb('VmHWM')) - beforeMb).toBeLessThan(100)
 })

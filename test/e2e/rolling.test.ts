@@ -108,7 +108,8 @@ function balancerOn(tier: Tier, host: number, cluster: object): TierAgent {
     node: { tags: { role: 'balancer' } },
     cluster: { ...cluster, ...(host === 1 ? {} : { join: [tier.gossip(1)] }) },
     balancer: {
-      ...{ stats: `${tier.ip(host)}:1936`, frontends },
+      stats: `${tier.ip(host)}:1936`,
+      frontends,
       pools: { web: { check: { ...PATIENT_CHECK, interval: '500ms' }, sticky: 'cookie' } },
     },
   })
@@ -129,9 +130,9 @@ async function standUp(tier: Tier, cluster: object, stop: object) {
   writeFileSync(join(tier.directory, 'app.mjs'), APP)
   const balancers = BALANCERS.map(host => balancerOn(tier, host, cluster))
   // Then each server joins each balancer. What gossip misses would otherwise come with a push/pull, up to a minute later.
-  for (const one of balancers) await eventually(() => one.status(), Boolean)
+  for (const balancer of balancers) await eventually(() => balancer.status(), Boolean)
   const backends = new Map(BACKENDS.map(host => [host, backendOn(tier, host, cluster, stop)]))
-  for (const one of balancers) await untilReady(one, NAMES)
+  for (const balancer of balancers) await untilReady(balancer, NAMES)
   return { balancers, backends }
 }
 
@@ -152,7 +153,7 @@ async function replaceAll(rounds: number): Promise<void> {
       await tier.signal(`web-${host}`, 'TERM')
       await backends.get(host)?.process.exited
       backends.set(host, backendOn(tier, host, cluster, stop))
-      for (const one of balancers) await untilReady(one, NAMES)
+      for (const balancer of balancers) await untilReady(balancer, NAMES)
     }
   }
   await load.end()
@@ -183,13 +184,15 @@ test('a server that stops names a frozen balancer and waits for it until the dea
     async () => (await leaving.status()).warnings ?? [],
     // On a busy machine, the other balancers can also be late.
     warnings =>
-      warnings.some(one => /^web is being stopped and waits for an answer from .*lb-3$/.test(one)),
+      warnings.some(warning =>
+        /^web is being stopped and waits for an answer from .*lb-3$/.test(warning),
+      ),
     20,
   )
   await leaving.process.exited
   expect(leaving.process.output).toMatch(/although balancers still use it .*lb-3/)
   backends.set(11, backendOn(tier, 11, cluster, stop))
-  for (const one of [first, second]) await untilReady(one, NAMES)
+  for (const balancer of [first, second]) await untilReady(balancer, NAMES)
   await load.end()
   expect(load.failed).toEqual([])
   expect(tier.executed().sort()).toEqual([...load.posted].sort())

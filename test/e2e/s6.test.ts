@@ -163,7 +163,9 @@ const DIRECTORIES: readonly Directory[] = [
     does: 'runs although its numbers and its signal are wrong',
     files: {
       run: `${SH}trap '${say('TERM').trim()}; exit 0' TERM\n${say('run')}while :; do sleep 0.05; done`,
-      ...{ 'timeout-kill': 'soon\n', 'timeout-finish': '-1\n', 'notification-fd': 'three\n' },
+      'timeout-kill': 'soon\n',
+      'timeout-finish': '-1\n',
+      'notification-fd': 'three\n',
       'down-signal': 'SIGNAL\n',
     },
     events: ['run', 'TERM'],
@@ -404,10 +406,10 @@ beforeAll(async () => {
   })
   const agent = tier.muster('agent', 1, { services_dir: join(tier.directory, 'muster') }, env)
   await eventually(
-    () => DIRECTORIES.filter(one => !hasBegun('s6', one) || !hasBegun('muster', one)),
+    () => DIRECTORIES.filter(service => !hasBegun('s6', service) || !hasBegun('muster', service)),
     missing => missing.length === 0,
   )
-  const toBeReady = DIRECTORIES.filter(one => one.isReady === true).map(({ name }) => name)
+  const toBeReady = DIRECTORIES.filter(service => service.isReady === true).map(({ name }) => name)
   const areReady = (names: readonly string[]) => toBeReady.every(name => names.includes(name))
   ready['s6'] = await eventually(readyUnderS6, areReady)
   ready['muster'] = await eventually(async () => {
@@ -438,7 +440,7 @@ function writeDirectories(root: string): void {
 }
 
 async function readyUnderS6(): Promise<string[]> {
-  const names = DIRECTORIES.filter(one => one.isReady !== undefined).map(({ name }) => name)
+  const names = DIRECTORIES.filter(service => service.isReady !== undefined).map(({ name }) => name)
   const stat = (name: string) =>
     tier.exec(programPath('s6-svstat'), '-o', 'ready', join(tier.directory, 's6', name))
   const answers = await Promise.all(names.map(stat))

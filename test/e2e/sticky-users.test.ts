@@ -54,8 +54,12 @@ class Users {
       new Agent({ keepAlive: false }),
     ]
     this.all = Array.from({ length: USERS }, (_, at) => ({
-      ...{ name: `user-${at}`, cookies: new Map(), agent: at % 2 === 0 ? kept : fresh },
-      ...{ views: 0, server: undefined, isAsking: false },
+      name: `user-${at}`,
+      cookies: new Map(),
+      agent: at % 2 === 0 ? kept : fresh,
+      views: 0,
+      server: undefined,
+      isAsking: false,
     }))
     this.#running = this.#run().finally(() => kept.destroy())
   }
@@ -218,12 +222,12 @@ class Changes {
 
 /** Ten changes; users stay on servers that are drained or weigh otherwise, others come and go beside them. */
 async function round(changes: Changes, at: number, midway: () => Promise<void>): Promise<void> {
-  const [one, other] = [KEPT[at % 3] as string, KEPT[at % 2] as string]
+  const [drained, other] = [KEPT[at % 3] as string, KEPT[at % 2] as string]
   await changes.joins('web-14')
   await changes.weighs('web-14', 2 + at)
   await changes.weighs('web-13', 2 + at)
-  await changes.drain(one)
-  await changes.undo(one)
+  await changes.drain(drained)
+  await changes.undo(drained)
   await changes.weighs('web-14', 0)
   await changes.leaves('web-14')
   await changes.drain(other)

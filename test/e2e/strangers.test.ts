@@ -14,7 +14,9 @@ const untilServer = (balancer: TierAgent, name: string, reason: string) =>
   eventually(
     () => poolOf(balancer),
     servers =>
-      servers.some(one => one.name === name && one.state === 'maint' && one.reason.includes(reason)),
+      servers.some(
+        server => server.name === name && server.state === 'maint' && server.reason.includes(reason),
+      ),
   )
 
 const untilWarning = (agent: TierAgent, text: string) =>

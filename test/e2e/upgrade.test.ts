@@ -35,7 +35,10 @@ const LOCAL = { profile: 'local' }
 async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
   const { lost, doubled, unknown, failures, posts } = await verdictOn(tier, load)
   expect({ lost, doubled, unknown, failures: failures.slice(0, 5) }).toEqual({
-    ...{ lost: 0, doubled: 0, unknown: 0, failures: [] },
+    lost: 0,
+    doubled: 0,
+    unknown: 0,
+    failures: [],
   })
   expect(posts).toBeGreaterThan(10)
 }
@@ -55,7 +58,7 @@ interface Running {
 async function pidsOf([lb, ...backends]: readonly TierAgent[]): Promise<number[]> {
   const haproxy = (await lb?.status())?.balancer?.haproxy.pid ?? 0
   const services = await Promise.all(
-    backends.map(async one => (await one.status()).services[0]?.pid ?? 0),
+    backends.map(async agent => (await agent.status()).services[0]?.pid ?? 0),
   )
   return [haproxy, ...services]
 }
@@ -181,9 +184,9 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
   const { agents, pids } = await standUp(tier)
   await using load = loadOn(tier, { rates: RATES })
   await load.untilServed('web-2')
-  for (const one of agents) {
-    await tier.ask(one, 'handover')
-    await one.process.exited
+  for (const agent of agents) {
+    await tier.ask(agent, 'handover')
+    await agent.process.exited
   }
   const directoryOf = (name: string) => join(tier.directory, 'scan', name)
   for (const { name, directory } of agents) {
@@ -195,7 +198,7 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
       readFileSync(run, 'utf8').replace(/^exec 2>&1$/m, line => `${line}\n${names}`),
     )
   }
-  const agentPids = () => Promise.all(agents.map(async one => (await one.status()).pid))
+  const agentPids = () => Promise.all(agents.map(async agent => (await agent.status()).pid))
   tier.run('s6', [programPath('s6-svscan'), join(tier.directory, 'scan')])
   await untilBack(agents)
   expect(await pidsOf(agents)).toEqual(pids)
@@ -206,9 +209,9 @@ test('agents that s6 takes over and restarts adopt what runs, and a stop by s6 d
   expect(await pidsOf(agents)).toEqual(pids)
 
   const killed = await agentPids()
-  for (const one of agents) {
-    await tier.exec(programPath('s6-svc'), '-wR', '-r', directoryOf(one.name))
-    expect(killed).not.toContain((await one.status()).pid) // it answers, because it has told s6 so
+  for (const agent of agents) {
+    await tier.exec(programPath('s6-svc'), '-wR', '-r', directoryOf(agent.name))
+    expect(killed).not.toContain((await agent.status()).pid) // it answers, because it has told s6 so
   }
   await untilBack(agents, killed)
   expect(await pidsOf(agents)).toEqual(pids)

@@ -336,7 +336,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
       own(tier, 'a8', 18, { stop: { drain: '20s' } }),
       own(tier, 'a9', 19),
       own(tier, 'a10', 20, { restart: { min: '20ms' } }),
-    ].map(one => [one.name, one]),
+    ].map(entry => [entry.name, entry]),
   ) as Record<string, TierAgent>
   mode(tier, 'a4', '503 still warming up')
   mode(tier, 'a7', '404 no such page')
@@ -350,7 +350,9 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   expect(await says(a['a2'] as TierAgent, undefined, quarantined)).toBe(1)
   expect((await poolOf(lb)).filter(({ name }) => name === 'a2')).toEqual([
     {
-      ...{ name: 'a2', address: `${tier.ip(12)}:3000`, state: 'down' },
+      name: 'a2',
+      address: `${tier.ip(12)}:3000`,
+      state: 'down',
       reason: 'exit status 3: "Error: no database"',
     },
   ])
@@ -559,11 +561,11 @@ test.concurrent('muster why notes a stranger that does not have the present key'
   const [key, other] = [7, 9].map(byte => Buffer.alloc(16, byte).toString('base64')) as [string, string]
   const flags = ['-profile', 'local', '-encrypt', key]
   await tier.serf('m1', 21, flags)
-  const one = tier.muster('k1', 22, {
+  const keyed = tier.muster('k1', 22, {
     cluster: { ...LOCAL, encrypt: key, join: [`${tier.ip(21)}:7946`] },
   })
   await eventually(
-    () => one.status(),
+    () => keyed.status(),
     ({ members }) => members.alive === 2,
   )
   await tier.serf('m3', 23, [
@@ -572,13 +574,13 @@ test.concurrent('muster why notes a stranger that does not have the present key'
     '-encrypt',
     other,
     '-retry-join',
-    one.address,
+    keyed.address,
     '-retry-interval',
     '1s',
   ])
   expect(
     await says(
-      one,
+      keyed,
       undefined,
       /^127\.\S+ sends packets that this node cannot read.* it uses a ring key that this node does not have/,
     ),

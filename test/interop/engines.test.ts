@@ -14,9 +14,9 @@ async function embedded(scope: Scope): Promise<EnginePair> {
     const bind = { ip: '127.0.0.1', port: 0 }
     return scope.use(await startSerf({ name, bind, profile: 'local', tags }, deps))
   }
-  const [one, other] = [await start('one'), await start('other')]
-  await one.join([`127.0.0.1:${other.boundPort}`])
-  return { one, other, crashOther: () => other.stop() }
+  const [self, other] = [await start('one'), await start('other')]
+  await self.join([`127.0.0.1:${other.boundPort}`])
+  return { self, other, crashOther: () => other.stop() }
 }
 
 async function remote(scope: Scope): Promise<EnginePair> {
@@ -30,9 +30,9 @@ async function remote(scope: Scope): Promise<EnginePair> {
     )
   const start = async (host: number) =>
     scope.use(await startRemoteSerf({ rpc: { ip: ring.ip(host), port: 7373 }, tags }, deps))
-  const [one, other] = await Promise.all([start(1), start(2)])
+  const [self, other] = await Promise.all([start(1), start(2)])
   return {
-    one,
+    self,
     other,
     crashOther: async () => void (await second.process.end('SIGKILL')),
   }

@@ -44,7 +44,9 @@ export async function ours(
       if (stdout.length >= interruptAt) setImmediate(() => quitting.abort())
     },
     err: text => void (stderr += text),
-    ...{ env, clock: systemClock, interruptSignal: () => quitting.signal },
+    env,
+    clock: systemClock,
+    interruptSignal: () => quitting.signal,
     runAgent: () => Promise.reject(new Error('agents run in a process of their own')),
   }
   const exit = await runSerf(args, console)

@@ -30,8 +30,15 @@ const MEMBER_UPDATE: MsgpackValue = new Map<string, MsgpackValue>([
     [
       {
         Addr: Uint8Array.of(0x7f, 0, 0, 1),
-        ...{ DelegateCur: 5, DelegateMax: 5, DelegateMin: 2, Name: 'n1', Port: 0x712a },
-        ...{ ProtocolCur: 2, ProtocolMax: 5, ProtocolMin: 1, Status: 'alive' },
+        DelegateCur: 5,
+        DelegateMax: 5,
+        DelegateMin: 2,
+        Name: 'n1',
+        Port: 0x712a,
+        ProtocolCur: 2,
+        ProtocolMax: 5,
+        ProtocolMin: 1,
+        Status: 'alive',
         Tags: { a: '1', dc: 'east', role: 'web' },
       },
     ],
@@ -100,8 +107,17 @@ const member = (
   status = 'alive',
   addr = Uint8Array.of(10, 0, 0, 7),
 ) => ({
-  ...{ Addr: addr, DelegateCur: 5, DelegateMax: 5, DelegateMin: 2, Name: name, Port: 7946 },
-  ...{ ProtocolCur: 2, ProtocolMax: 5, ProtocolMin: 1, Status: status, Tags: tags },
+  Addr: addr,
+  DelegateCur: 5,
+  DelegateMax: 5,
+  DelegateMin: 2,
+  Name: name,
+  Port: 7946,
+  ProtocolCur: 2,
+  ProtocolMax: 5,
+  ProtocolMin: 1,
+  Status: status,
+  Tags: tags,
 })
 
 const ODD_MEMBERS = [

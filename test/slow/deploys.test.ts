@@ -58,7 +58,10 @@ async function standUp(tier: Tier, count: number, more: object = {}): Promise<Si
 async function expectNothingLost({ tier, load }: Site): Promise<void> {
   const { lost, doubled, unknown, failures, posts } = await verdictOn(tier, load)
   expect({ lost, doubled, unknown, failures: failures.slice(0, 5) }).toEqual({
-    ...{ lost: 0, doubled: 0, unknown: 0, failures: [] },
+    lost: 0,
+    doubled: 0,
+    unknown: 0,
+    failures: [],
   })
   expect(posts).toBeGreaterThan(100)
 }

@@ -37,7 +37,7 @@ async function remainderOf(tier: Tier, [lb, ...backends]: readonly TierAgent[]):
   return {
     haproxy: (await statusOf(tier, lb as TierAgent)).balancer?.haproxy.pid,
     services: await Promise.all(
-      backends.map(async one => (await statusOf(tier, one)).services[0]?.pid),
+      backends.map(async agent => (await statusOf(tier, agent)).services[0]?.pid),
     ),
     drains: drains.map(({ server, reason, by, since }) => ({ server, reason, by, since })),
     rollback: haproxyFile(lb as TierAgent).includes('timeout server 30000ms'),
@@ -72,9 +72,9 @@ test('an old agent is replaced by a new one under load, and back, and everything
     }
     await untilReady(lb, NAMES)
     await Promise.all(
-      backends.map(one =>
+      backends.map(agent =>
         eventually(
-          () => one.status(),
+          () => agent.status(),
           () => true,
         ),
       ),
@@ -86,7 +86,10 @@ test('an old agent is replaced by a new one under load, and back, and everything
   }
   const { lost, doubled, unknown, failures } = await verdictOn(tier, load)
   expect({ lost, doubled, unknown, failures: failures.slice(0, 5) }).toEqual({
-    ...{ lost: 0, doubled: 0, unknown: 0, failures: [] },
+    lost: 0,
+    doubled: 0,
+    unknown: 0,
+    failures: [],
   })
 })
 
@@ -111,11 +114,14 @@ test('services stop and start again without loss while their balancer has the ot
     await untilReady(lb, NAMES)
     const { lost, doubled, unknown, failures } = await verdictOn(tier, load)
     expect({ lost, doubled, unknown, failures: failures.slice(0, 5) }).toEqual({
-      ...{ lost: 0, doubled: 0, unknown: 0, failures: [] },
+      lost: 0,
+      doubled: 0,
+      unknown: 0,
+      failures: [],
     })
-    for (const one of [again, backends[1], lb]) {
-      await tier.signal((one as TierAgent).name, 'TERM')
-      await one?.process.exited
+    for (const agent of [again, backends[1], lb]) {
+      await tier.signal((agent as TierAgent).name, 'TERM')
+      await agent?.process.exited
     }
   }
 })

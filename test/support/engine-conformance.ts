@@ -4,7 +4,7 @@ import { until } from '../../lab/harness/wait.ts'
 
 /** Two engines that know each other, both with the tag `role=web`. */
 export interface EnginePair {
-  readonly one: Engine
+  readonly self: Engine
   readonly other: Engine
   /** Ends the agent behind `other` without a leave, as a crash does. */
   readonly crashOther: () => Promise<void>
@@ -33,8 +33,8 @@ export const engineConformance: readonly ConformanceCase[] = [
   { title: 'stopping twice is stopping once', run: stopsOnce },
 ]
 
-async function seesBoth({ one, other }: EnginePair): Promise<void> {
-  for (const engine of [one, other]) {
+async function seesBoth({ self, other }: EnginePair): Promise<void> {
+  for (const engine of [self, other]) {
     assert(engine.state() === 'alive', 'an engine that runs is alive')
     assert(engine.tags()['role'] === 'web', 'own tags hold')
     const isComplete = ({ status, tags }: SerfMember) => status === 'alive' && tags['role'] === 'web'
@@ -45,24 +45,24 @@ async function seesBoth({ one, other }: EnginePair): Promise<void> {
   }
 }
 
-async function tagsTravel({ one, other }: EnginePair): Promise<void> {
+async function tagsTravel({ self, other }: EnginePair): Promise<void> {
   let changes = 0
-  const ends = [one, other].map(engine => engine.onChange(() => void changes++))
-  await one.setTags({ role: 'web', 'pool.web': '3000' }, { directTo: [other.local().name] })
-  await until(() => tagsOf(other, one)['pool.web'] === '3000', 'the new tag is seen')
-  await one.setTags({ 'pool.web': '' })
+  const ends = [self, other].map(engine => engine.onChange(() => void changes++))
+  await self.setTags({ role: 'web', 'pool.web': '3000' }, { directTo: [other.local().name] })
+  await until(() => tagsOf(other, self)['pool.web'] === '3000', 'the new tag is seen')
+  await self.setTags({ 'pool.web': '' })
   await until(
-    () => !('role' in tagsOf(other, one)) && tagsOf(other, one)['pool.web'] === '',
+    () => !('role' in tagsOf(other, self)) && tagsOf(other, self)['pool.web'] === '',
     'a tag is gone',
   )
   assert(changes >= 2, 'changes are told')
   for (const end of ends) end()
 }
 
-async function eventsArrive({ one, other }: EnginePair): Promise<void> {
+async function eventsArrive({ self, other }: EnginePair): Promise<void> {
   const seen: SerfEvent[] = []
   const end = other.onEvent(event => void seen.push(event))
-  await one.userEvent('deploy', Buffer.from('v1'), false)
+  await self.userEvent('deploy', Buffer.from('v1'), false)
   await until(() => seen.some(event => event.kind === 'user'), 'the event is there')
   await sleep(systemClock, 500) // gossip sends it several times
   const [event, ...more] = seen.filter(event => event.kind === 'user')
@@ -74,12 +74,12 @@ async function eventsArrive({ one, other }: EnginePair): Promise<void> {
   end()
 }
 
-async function queriesAreAnswered({ one, other }: EnginePair): Promise<void> {
+async function queriesAreAnswered({ self, other }: EnginePair): Promise<void> {
   const end = other.onEvent(event => {
     if (event.kind === 'query' && event.name === 'load') void event.respond(Buffer.from('0.5'))
   })
   const answers: string[] = []
-  for await (const answer of await one.query({
+  for await (const answer of await self.query({
     name: 'load',
     payload: new Uint8Array(0),
     timeoutMs: 3_000,
@@ -91,37 +91,37 @@ async function queriesAreAnswered({ one, other }: EnginePair): Promise<void> {
   end()
 }
 
-async function joinReports({ one }: EnginePair): Promise<void> {
-  const { contacted, errors } = await one.join(['127.0.0.1:9'])
+async function joinReports({ self }: EnginePair): Promise<void> {
+  const { contacted, errors } = await self.join(['127.0.0.1:9'])
   assert(contacted === 0 && errors.length > 0, 'who did not answer is in the result')
 }
 
-async function leaveTakesOut({ one, other }: EnginePair): Promise<void> {
+async function leaveTakesOut({ self, other }: EnginePair): Promise<void> {
   const { name } = other.local()
   await other.leave()
   const isOut = () =>
-    one
+    self
       .members()
       .every(member => member.name !== name || member.status !== 'alive' || !('role' in member.tags))
   await until(isOut, 'its tags are gone, or it is')
 }
 
-async function crashFails({ one, other, crashOther }: EnginePair): Promise<void> {
+async function crashFails({ self, other, crashOther }: EnginePair): Promise<void> {
   const { name } = other.local()
   const failed: string[] = []
-  const end = one.onEvent(event => {
+  const end = self.onEvent(event => {
     if (event.kind === 'member-failed') failed.push(...event.members.map(member => member.name))
   })
   await crashOther()
-  await until(() => one.members().some(m => m.name === name && m.status === 'failed'), 'it is failed')
+  await until(() => self.members().some(m => m.name === name && m.status === 'failed'), 'it is failed')
   await until(() => failed.length > 0, 'the event came')
   assert(failed.join() === name, 'it is told once')
   end()
 }
 
-async function stopsOnce({ one }: EnginePair): Promise<void> {
-  await Promise.all([one.stop(), one.stop()])
-  assert(one.state() === 'shutdown', 'it is down')
+async function stopsOnce({ self }: EnginePair): Promise<void> {
+  await Promise.all([self.stop(), self.stop()])
+  assert(self.state() === 'shutdown', 'it is down')
 }
 
 function tagsOf(viewer: Engine, subject: Engine): Readonly<Record<string, string>> {

@@ -20,7 +20,7 @@ export async function preview(
 ): Promise<string> {
   assertRunDir(config)
   const decision = { targetState: 'ready', reason: { code: 'new' } } as const
-  const servers = wanted.map(one => ({ ...newServer(one, 0), decision }))
+  const servers = wanted.map(server => ({ ...newServer(server, 0), decision }))
   const layout = new Layout(config, await loadTemplate(config), DESCRIPTORS)
   layout.assignSlots(servers)
   return layout.renderFile(servers).text

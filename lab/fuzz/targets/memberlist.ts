@@ -43,15 +43,15 @@ function framingOf({ key }: Recorded): Framing {
 /** Returns the recordings in this framing, and the contents of all recordings, to be framed so. */
 function samplesOf(transport: 'udp' | 'tcp', framing: Framing): Framed[] {
   return recorded<Recorded[]>('memberlist')
-    .filter(one => one.transport === transport && one.label === undefined)
-    .flatMap(one => {
-      const { name, key } = one
+    .filter(vector => vector.transport === transport && vector.label === undefined)
+    .flatMap(vector => {
+      const { name, key } = vector
       const keyring = key === undefined ? undefined : new Keyring([Buffer.from(key, 'base64')])
-      const whole = { name, keyring, isInner: false, bytes: Buffer.from(one.hex, 'hex') }
+      const whole = { name, keyring, isInner: false, bytes: Buffer.from(vector.hex, 'hex') }
       const inner = [
-        one.decoded.plaintext_hex,
-        one.decoded.decompressed_hex,
-        key === undefined ? one.hex : undefined,
+        vector.decoded.plaintext_hex,
+        vector.decoded.decompressed_hex,
+        key === undefined ? vector.hex : undefined,
       ]
       const under = inner
         .filter(hex => hex !== undefined)
@@ -61,7 +61,7 @@ function samplesOf(transport: 'udp' | 'tcp', framing: Framing): Framed[] {
           keyring: framing === 'plain' ? undefined : new Keyring([KEY]),
           isInner: true,
         }))
-      return framingOf(one) === framing ? [whole, ...under] : under
+      return framingOf(vector) === framing ? [whole, ...under] : under
     })
 }
 

@@ -22,38 +22,33 @@ import { type Sample, type Target, target } from '../target.ts'
 import { chunksOf } from './memberlist.ts'
 
 const member: SerfMember = {
-  ...{
-    name: 'web-1',
-    addr: Uint8Array.of(10, 0, 0, 1),
-    ip: '10.0.0.1',
-    port: 7946,
-    tags: { role: 'web', dc: 'east' },
-  },
-  ...{
-    status: 'alive',
-    protocolMin: 2,
-    protocolMax: 5,
-    protocolCur: 5,
-    delegateMin: 2,
-    delegateMax: 5,
-    delegateCur: 5,
-  },
-  ...{ statusLTime: 4, goneAtMs: 0 },
+  name: 'web-1',
+  addr: Uint8Array.of(10, 0, 0, 1),
+  ip: '10.0.0.1',
+  port: 7946,
+  tags: { role: 'web', dc: 'east' },
+  status: 'alive',
+  protocolMin: 2,
+  protocolMax: 5,
+  protocolCur: 5,
+  delegateMin: 2,
+  delegateMax: 5,
+  delegateCur: 5,
+  statusLTime: 4,
+  goneAtMs: 0,
 }
 const text = (words: string) => Buffer.from(words)
 const EVENTS: readonly SerfEvent[] = [
   { kind: 'member-join', members: [member] },
   { kind: 'user', name: 'deploy', payload: text('v2'), ltime: 7, coalesce: true },
   {
-    ...{
-      kind: 'query',
-      name: 'load',
-      payload: text(''),
-      ltime: 8,
-      id: 1,
-      sourceNode: 'web-1',
-      deadlineMs: 1e12,
-    },
+    kind: 'query',
+    name: 'load',
+    payload: text(''),
+    ltime: 8,
+    id: 1,
+    sourceNode: 'web-1',
+    deadlineMs: 1e12,
     respond: async () => {},
   },
 ]
@@ -81,8 +76,12 @@ const backend: RpcBackend = {
     })(),
   coordinate: () => ({ vec: [0, 0, 0, 0, 0, 0, 0, 0], error: 1.5, adjustment: 0, height: 1e-5 }),
   keys: async () => ({
-    ...{ error: '', keys: { 'EBESExQVFhcYGRobHB0eHw==': 2 }, messages: {} },
-    ...{ errors: 0, nodes: 2, responses: 2 },
+    error: '',
+    keys: { 'EBESExQVFhcYGRobHB0eHw==': 2 },
+    messages: {},
+    errors: 0,
+    nodes: 2,
+    responses: 2,
   }),
   logs: { recent: () => ['2026/11/20 09:43:12 [INFO] agent: joined'], onLine: () => () => {} },
 }

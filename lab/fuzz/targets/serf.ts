@@ -35,8 +35,15 @@ function isRead<T>(read: () => T, then?: (found: T) => void): boolean {
 }
 
 const MESSAGES = [
-  ...['join-intent', 'leave-intent', 'user-event', 'query-', 'relay-', 'conflict-response-payload'],
-  ...['key-request', 'key-response', 'push-pull'],
+  'join-intent',
+  'leave-intent',
+  'user-event',
+  'query-',
+  'relay-',
+  'conflict-response-payload',
+  'key-request',
+  'key-response',
+  'push-pull',
 ]
 const FILTERS: Sample[] = [
   { name: 'nodes', nodes: ['alpha', 'bravo'] },
@@ -66,24 +73,31 @@ const messages = target({
 })
 
 const CONFIG = {
-  ...{ name: 'self', retransmitMult: 4, gossipIntervalMs: 200, reconnectIntervalMs: 30_000 },
-  ...{ reconnectTimeoutMs: 86_400_000, tombstoneTimeoutMs: 86_400_000, pruneDelayMs: 6000 },
-  ...{ userEventBytesMax: 512, queryBytesMax: 1024, queryResponseBytesMax: 1024 },
+  name: 'self',
+  retransmitMult: 4,
+  gossipIntervalMs: 200,
+  reconnectIntervalMs: 30_000,
+  reconnectTimeoutMs: 86_400_000,
+  tombstoneTimeoutMs: 86_400_000,
+  pruneDelayMs: 6000,
+  userEventBytesMax: 512,
+  queryBytesMax: 1024,
+  queryResponseBytesMax: 1024,
 }
 /** Three queues of 4096 messages each. */
 const QUEUED_MAX = 3 * 4096
 
 function memberOf(name: string, meta: Uint8Array): Member {
   return {
-    ...{
-      name,
-      addr: Uint8Array.of(10, 0, 0, 1),
-      ip: '10.0.0.1',
-      port: 7946,
-      meta,
-      vsn: [1, 5, 2, 2, 5, 5],
-    },
-    ...{ incarnation: 1, state: 'alive', stateChangedAtMs: 0 },
+    name,
+    addr: Uint8Array.of(10, 0, 0, 1),
+    ip: '10.0.0.1',
+    port: 7946,
+    meta,
+    vsn: [1, 5, 2, 2, 5, 5],
+    incarnation: 1,
+    state: 'alive',
+    stateChangedAtMs: 0,
   }
 }
 
@@ -185,38 +199,34 @@ function filtersOf({ name, bytes }: Sample): Sample[] {
 }
 
 const EXPRESSION_WORDS = [
-  ...[
-    '.*',
-    '.+',
-    '(a+)+$',
-    '(a*)*',
-    '(?:',
-    '(?i)',
-    '(?P<n>',
-    '\\pL',
-    '\\p{Greek}',
-    '\\b',
-    '\\Q',
-    '\\E',
-    '[[:alpha:]]',
-  ],
-  ...[
-    '{1000}',
-    '{2,}',
-    '{1,1000}',
-    '{0}',
-    '^',
-    '$',
-    '|',
-    '[^',
-    '-]',
-    '\\x{10FFFF}',
-    '\\C',
-    '\\z',
-    '(?=a)',
-    '\\1',
-    '??',
-  ],
+  '.*',
+  '.+',
+  '(a+)+$',
+  '(a*)*',
+  '(?:',
+  '(?i)',
+  '(?P<n>',
+  '\\pL',
+  '\\p{Greek}',
+  '\\b',
+  '\\Q',
+  '\\E',
+  '[[:alpha:]]',
+  '{1000}',
+  '{2,}',
+  '{1,1000}',
+  '{0}',
+  '^',
+  '$',
+  '|',
+  '[^',
+  '-]',
+  '\\x{10FFFF}',
+  '\\C',
+  '\\z',
+  '(?=a)',
+  '\\1',
+  '??',
 ]
 
 /** An expression of a stranger, on tags of a stranger: an answer in bounded time, or none. */
@@ -274,18 +284,19 @@ const lzw = target({
 })
 
 const LINES = [
-  ...[
-    'alive: ',
-    'not-alive: ',
-    'clock: ',
-    'event-clock: ',
-    'query-clock: ',
-    'coordinate: ',
-    'leave',
-    '# ',
-    '\nleave\n',
-  ],
-  ...['alive: a 10.0.0.1:7946\n', 'clock: 9007199254740993\n', 'alive:  \n', 'not-alive: a\n'],
+  'alive: ',
+  'not-alive: ',
+  'clock: ',
+  'event-clock: ',
+  'query-clock: ',
+  'coordinate: ',
+  'leave',
+  '# ',
+  '\nleave\n',
+  'alive: a 10.0.0.1:7946\n',
+  'clock: 9007199254740993\n',
+  'alive:  \n',
+  'not-alive: a\n',
 ]
 
 /** The lines kept of a broken file compact to a file that says the same. */
@@ -313,5 +324,13 @@ const snapshots = target({
 })
 
 export const serfTargets: readonly Target[] = [
-  ...[messages, core, coordinates, tags, filters, expressions, values, lzw, snapshots],
+  messages,
+  core,
+  coordinates,
+  tags,
+  filters,
+  expressions,
+  values,
+  lzw,
+  snapshots,
 ]

@@ -40,7 +40,7 @@ const untilPage = (tier: Tier, host: string, page: string) =>
 const untilWarnings = (agent: TierAgent, ...wanted: RegExp[]) =>
   eventually(
     async () => (await agent.status()).warnings ?? [],
-    warnings => wanted.every(one => warnings.some(warning => one.test(warning))),
+    warnings => wanted.every(pattern => warnings.some(warning => pattern.test(warning))),
   )
 
 async function poolNames(balancer: TierAgent): Promise<string[]> {

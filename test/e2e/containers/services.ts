@@ -97,7 +97,7 @@ async function replaceContainers(times: number): Promise<void> {
     eventually(
       () => balancer.status(),
       status =>
-        status.balancer?.pools[0]?.servers.filter(one => one.state === 'ready').length === count,
+        status.balancer?.pools[0]?.servers.filter(server => server.state === 'ready').length === count,
     )
   await untilServers(2)
   await using load = loadOn(tier, { rates: { post: 50 } })
@@ -136,7 +136,7 @@ test('a service without an image, memory or a free port says so, and starts when
     return Object.fromEntries(services.map(({ name, state, reason }) => [name, reason ?? state]))
   }
   const reasons = await eventually(reasonsOf, ({ missing, hungry, taken }) =>
-    [missing, hungry, taken].every(one => (one?.length ?? 0) > 10),
+    [missing, hungry, taken].every(reason => (reason?.length ?? 0) > 10),
   )
   expect(reasons).toEqual({
     missing: expect.stringContaining('localhost:1/nothing'),
@@ -213,7 +213,10 @@ test('with pull_policy always, a registry that is down stops a new version, but 
 test('the release of a container service runs in a container of its own, beside the instance and without its port', async () => {
   await using tier = await Tier.open()
   const web = {
-    ...{ image: IMAGE, command: 'sleep 600', ports: [`${tier.ip(2)}:3000:3000`], env: { STATUS: '0' } },
+    image: IMAGE,
+    command: 'sleep 600',
+    ports: [`${tier.ip(2)}:3000:3000`],
+    env: { STATUS: '0' },
     release: ['sh', '-c', 'echo migrating; exit $STATUS'],
   }
   const agent = tier.muster('web-2', 2, { docker: { socket: docker.socket }, services: { web } })

@@ -47,8 +47,8 @@ export class ScriptedAgent implements AsyncDisposable {
         }
         header = undefined
         const say: Say = (error, ...bodies) => {
-          for (const one of [{ Error: error, Seq: seq }, ...bodies])
-            socket.write(encodeMsgpack(one, 'new'))
+          for (const message of [{ Error: error, Seq: seq }, ...bodies])
+            socket.write(encodeMsgpack(message, 'new'))
         }
         if (command === 'handshake') say('')
         else script(command, say, value, socket)
