@@ -242,7 +242,7 @@ export class ContainerWatcher {
     while (!signal.aborted) {
       // Docker tells some events, such as `unpause`, before its list shows them.
       const isAfterEvent = this.#wake.signal.aborted
-      this.#wake = new AbortController() // an event during `#look` makes container more
+      this.#wake = new AbortController() // an event during `#look` makes one more
       const woken = AbortSignal.any([signal, this.#wake.signal])
       if (await this.#look(signal)) await this.#probeAll(signal)
       this.#firstLook.resolve()
