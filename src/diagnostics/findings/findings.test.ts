@@ -802,3 +802,9 @@ test("an operator's reason never adds or changes a finding", () => {
   ])
     expect(found(reason)).toEqual(plain)
 })
+
+test('a new warning is a finding even if nobody has written a rule for it', () => {
+  const warning = { code: 'address-held-twice' } as never
+  const facts = { ...FACTS, searchTerm: undefined, cluster: { ...CLUSTER, warnings: [warning] } }
+  expect(findingsOf(facts)[0]).toMatchObject({ code: 'warning', severity: 'wrong', about: { warning } })
+})

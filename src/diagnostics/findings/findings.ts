@@ -96,10 +96,18 @@ function nodeFindings(
     ...poolFindings.filter(isNotableForNode).map(finding => [finding]),
     ...cases.map(about => causesOf(caseFindings(about).filter(isNotableForNode))),
     ...applyEach(NODE_MINOR_RULES),
+    warningCases.filter(about => !hasRule(about, cases)).map(about => makeFinding('warning', about)),
   ]
   const findings = withoutDuplicates(worstFirst(groups))
   if (findings.some(isNotable)) return findings
   return [makeFinding('well', nodeCase), ...findings] // the others are only advice
+}
+
+/** A warning without a rule must not get lost. @param cases the cases about servers and services */
+function hasRule(about: Case, cases: readonly Case[]): boolean {
+  const countFor = (subject: Case) => applyRules([...NODE_RULES, ...NODE_MINOR_RULES], subject).length
+  const isFoundForNode = countFor(about) > countFor({ ...about, warning: undefined })
+  return isFoundForNode || cases.some(({ warning }) => warning === about.warning)
 }
 
 /** Keeps the first finding of each severity. The others are mostly symptoms of it. */
