@@ -18,6 +18,7 @@ export interface Counts {
   readonly left: number
 }
 
+/** A tier that keeps an RPC connection to each agent that it is asked about. */
 export class MeasuredRing extends Tier {
   readonly #clients = new Map<number, RpcClient>()
 

@@ -19,6 +19,7 @@ export function row(
   return `${name.padEnd(42)}${cells.join('')}   ${range(ours, digits)} / ${range(theirs, digits)}`
 }
 
+/** The heading of a table that compares Muster with `theirs`. */
 export function head(name: string, theirs: string): string {
   const cells = ['muster', theirs, 'ratio'].map(cell => cell.padStart(11))
   return `\n${name.padEnd(42)}${cells.join('')}   ranges`

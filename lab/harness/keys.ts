@@ -22,6 +22,7 @@ export async function open(
   return (await once(outgoing, 'response'))[0] as IncomingMessage
 }
 
+/** Sends a request to the API, and reads the whole answer. */
 export async function send(url: string, sending: Sending = {}): Promise<SiteAnswer> {
   const answer = await open(url, sending)
   return { status: answer.statusCode, headers: answer.headers, body: await text(answer) }

@@ -62,6 +62,7 @@ export function startGuard(program: string, run: string, directory: string): () 
 
 export const GUARD_FLAG = '--guard'
 
+/** The guard's work: waits until its standard input ends, then cleans up. */
 export async function runGuard(run: string, directory: string, clock: Clock): Promise<void> {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
   await new Promise<void>(resolve =>

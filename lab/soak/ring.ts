@@ -25,6 +25,7 @@ const NOTE = '#!/bin/sh\necho "$SERF_USER_EVENT" >> "$0.$SERF_SELF_NAME"\n'
 /** A key as keyrings hold it. */
 export const newKey = (): string => randomBytes(16).toString('base64')
 
+/** The steps of a soak run on a tier: it starts, signals and asks the agents. */
 export class SoakRing implements AsyncDisposable {
   readonly hosts: readonly Host[]
   readonly network: Hosts

@@ -1,5 +1,4 @@
 /** Tests the dashboard's requests to other hosts: their figures, a restart, the stop of a deploy. */
-// @module-tag long
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
@@ -47,7 +46,7 @@ test("a host tells another one what a service's children use, and from which rel
   expect(Math.min(cpu, disk.freeBytes, Number(services[0]?.diskFreeBytes))).toBeGreaterThan(0)
 })
 
-test('muster restart --on replaces the instance of that host only', async () => {
+test('muster restart --on replaces the instance of that host only', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const { first, second } = await standUp(tier)
   const before = [await pidOf(first), await pidOf(second)]
@@ -61,7 +60,7 @@ test('muster restart --on replaces the instance of that host only', async () => 
   expect(await pidOf(second)).not.toBe(before[1])
 })
 
-test('muster restart --on says that it needs a ring key', async () => {
+test('muster restart --on says that it needs a ring key', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer({}, {}, PATIENT_CHECK)
   tier.backend('web-2', 2)
@@ -69,7 +68,9 @@ test('muster restart --on says that it needs a ring key', async () => {
   await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow('only with a ring key')
 })
 
-test('a deploy that is stopped from another host leaves the remaining hosts alone', async () => {
+test('a deploy that is stopped from another host leaves the remaining hosts alone', {
+  tags: 'long',
+}, async () => {
   await using tier = await Tier.open()
   const { lb, first, second } = await standUp(tier)
   const stop = () => tier.ask(second, 'restart', 'web', '--stop')
@@ -91,7 +92,7 @@ test('a deploy that is stopped from another host leaves the remaining hosts alon
   expect(await tier.ask(lb, 'top')).toContain('restart web --everywhere: stopped; 1 of 2 hosts done')
 })
 
-test('a deploy goes on to its end although the balancer cannot be told', async () => {
+test('a deploy goes on to its end although the balancer cannot be told', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer(cluster, { api: { peer_port: false } }, PATIENT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })

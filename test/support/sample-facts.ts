@@ -130,6 +130,7 @@ export const DRAIN: DrainReport = {
 /** Changes to `FACTS`. `searchTerm: undefined` asks about the node. */
 export type Otherwise = { readonly [K in keyof Facts]?: Facts[K] | undefined }
 
+/** The sample facts with some fields changed. A field that is `undefined` is removed. */
 export function withFacts(otherwise: Otherwise): Facts {
   return Object.fromEntries(
     Object.entries({ ...FACTS, ...otherwise }).filter(([, value]) => value !== undefined),

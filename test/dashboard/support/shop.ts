@@ -27,6 +27,7 @@ export interface ShopOptions {
   readonly hasSmallDisk?: boolean
 }
 
+/** The steps of the dashboard's tests on a tier: faults of servers, the page, and the load. */
 export class Shop implements AsyncDisposable {
   readonly hosts: Hosts
   readonly tier: Tier

@@ -23,6 +23,7 @@ export interface Expectations {
   readonly refusal: string | undefined
 }
 
+/** Reads the comments `# env`, `# ask`, `# member` and `# refused` of a configuration. */
 export function expectationsOf(text: string): Expectations {
   const all = (kind: string) =>
     [...text.matchAll(new RegExp(`^# ${kind} (.*?)\\r?$`, 'gm'))].map(([, rest = '']) => rest)

@@ -49,6 +49,7 @@ export interface Rig {
   readonly start: () => Promise<Balancer>
 }
 
+/** Prepares a balancer with a real HAProxy and no agent. `start` starts it, and `endAll` ends it. */
 export async function rig(
   more: Partial<BalancerConfig> = {},
   {
@@ -106,6 +107,7 @@ export async function web(
   }
 }
 
+/** Sends one request to the frontend of a rig, on a new connection. */
 export function get(port: number, method = 'GET'): Promise<{ status: number; body: string }> {
   return new Promise((resolve, reject) => {
     const outgoing = request(

@@ -10,6 +10,7 @@ import {
 
 /** Writes the header of an answer, or of a pushed record, and the bodies behind it. */
 export type Say = (error: string, ...bodies: MsgpackValue[]) => void
+/** Answers one RPC command in the place of an agent. */
 export type Script = (
   command: string,
   say: Say,

@@ -54,6 +54,7 @@ export function curl(...args: readonly string[]): Promise<string> {
 /** The options with which curl prints only the status. */
 export const STATUS = ['--output', '/dev/null', '--write-out', '%{http_code} '] as const
 
+/** Makes a directory that `endAll` removes. */
 export function temporaryDirectory(): string {
   const directory = mkdtempSync(join(tmpdir(), 'site-'))
   endings.push(async () => rmSync(directory, { recursive: true }))
