@@ -9,9 +9,16 @@ const QUOTED = /'[^']*'|"(?:\\[^]|[^"\\])*"|\\[^]/g
  */
 export function wordsOf(command: string | readonly string[]): readonly string[] {
   if (typeof command !== 'string') return command
-  // In double quotes, shells and Compose drop the backslash of `\$`. `shlex` would keep it.
-  const unescape = (text: string) => text.replace(/(\\\\)|\\([$`])/g, '$1$2')
-  return split(command.replace(QUOTED, text => (text.startsWith('"') ? unescape(text) : text)))
+  return split(command.replace(QUOTED, text => (text.startsWith('"') ? inSingleQuotes(text) : text)))
+}
+
+/**
+ * In double quotes, `shlex` differs from shells and Compose. It keeps the backslash of `\$`, and it
+ * drops backslashes from the part of the word before the quotes.
+ */
+function inSingleQuotes(doubleQuoted: string): string {
+  const text = doubleQuoted.slice(1, -1).replace(/\\([$`"\\])|\\\n/g, '$1')
+  return `'''${text.replaceAll("'", "'\\''")}'` // the empty quotes keep `$"…"` from becoming `$'…'`
 }
 
 /** True if `wordsOf` accepts the command line. */

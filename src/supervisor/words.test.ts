@@ -1,0 +1,11 @@
+import { execFileSync } from 'node:child_process'
+import { expect, test } from 'vitest'
+import { wordsOf } from './words.ts'
+
+const PARTS = String.raw`a|é| |''|""|"x y"|"'"|'a\\b'|'\"'|'\$'|"\\"|"\""|"\$"|"\n"|\ |\\`.split('|')
+
+test("a container's command has the same words as in a shell, however quotes follow each other", () => {
+  const line = PARTS.flatMap(first => PARTS.map(second => `${first}${second}z`)).join(' ')
+  const printed = execFileSync('sh', ['-c', `printf '%s\\0' ${line}`], { encoding: 'utf8' })
+  expect(wordsOf(line)).toEqual(printed.split('\0').slice(0, -1))
+})
