@@ -1,5 +1,5 @@
 import type { ApiBackend, Handlers } from '../api/index.ts'
-import { Scope } from '../base/index.ts'
+import { assert, Scope } from '../base/index.ts'
 import type { Warning } from '../messages/index.ts'
 
 /** `stop`: the host stops serving. `handover`: all processes keep running, and the next agent adopts them. */
@@ -30,9 +30,11 @@ export class Components {
   }
 
   /** Lets the API answer. Call it when the last component with `api` has been added. */
-  openApi(node: string, askNode: ApiBackend['askNode']): void {
+  openApi(node: string, requestFrom: ApiBackend['requestFrom']): void {
     const handlers: Partial<Handlers> = Object.assign({}, ...this.#all.map(({ api }) => api))
-    this.#backend = { node, askNode, handlers }
+    const endpoints = this.#all.flatMap(({ api = {} }) => Object.keys(api))
+    assert(endpoints.length === Object.keys(handlers).length, 'two components handle the same request')
+    this.#backend = { node, requestFrom, handlers }
   }
 
   /** Returns the handlers of all components. Undefined while the agent starts. */

@@ -73,7 +73,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   followLabelRoutes(node, { docker, configuring })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })
   await listenForRpc(node, agent)
-  components.openApi(node.node, node.peers.askNode)
+  components.openApi(node.node, node.peers.requestFrom)
 
   // Work in the background.
   joinRing(node, agent, balancing)

@@ -58,7 +58,7 @@ export interface ApiBackend {
    * Sends a request to another node's agent.
    * @throws NotFoundError, RefusedError, PeerUnreachableError
    */
-  readonly askNode: (node: string, request: RawRequest) => Promise<RawAnswer>
+  readonly requestFrom: (node: string, request: RawRequest) => Promise<RawAnswer>
   /** A route without a handler is answered with the status 404. */
   readonly handlers: Partial<Handlers>
 }

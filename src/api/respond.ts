@@ -81,7 +81,7 @@ async function passOn(route: Route, request: Received, node: string, backend: Ap
   const query = new URLSearchParams(request.query)
   query.delete('node')
   const body = route.body && (await request.readBody())
-  return await backend.askNode(node, { method, path: `${path}?${query.toString()}`, body })
+  return await backend.requestFrom(node, { method, path: `${path}?${query.toString()}`, body })
 }
 
 /** @throws ApiResponseError, whose message names the first invalid parameter or field */

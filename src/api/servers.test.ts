@@ -32,8 +32,8 @@ function backendOf(node: string): ApiBackend {
   const handlers = Object.fromEntries(
     Object.keys(ROUTES).map(endpoint => [endpoint, handlerOf(endpoint)]),
   )
-  const askNode = (name: string, raw: RawRequest) => askPeer(name, peer, { keys: [RING_KEY] }, raw)
-  return { node, askNode, handlers }
+  const requestFrom = (name: string, raw: RawRequest) => askPeer(name, peer, { keys: [RING_KEY] }, raw)
+  return { node, requestFrom, handlers }
 }
 
 beforeAll(async () => {

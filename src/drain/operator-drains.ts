@@ -74,7 +74,6 @@ export class OperatorDrains {
    * @throws RefusedError if too few servers would be left, NotFoundError for an unknown server
    */
   async drain(request: DrainRequest): Promise<DrainReport> {
-    const { serf } = this.#deps
     const target = this.#resolve(request)
     const before = await this.#deps.peers.askBalancers(LOOK_CALL, target)
     this.#assertKnown(target, before)

@@ -116,7 +116,7 @@ const CHECK = { check: { http: '/up', interval: '200ms', timeout: '1s', fall: 3 
 
 test.concurrent('the first line of muster why names what is wrong with a server, member or tags of a plain Serf agent', async () => {
   await using tier = await Tier.open()
-  const lb = balancer(tier, { web: CHECK, one: CHECK })
+  const lb = balancer(tier, { web: CHECK, solo: CHECK })
   await untilBalances(lb)
   const names = ['m1', 'm2', 'm4', 'm5', 'm6', 'm7', 'm8', 'm17', 'm18', 'm20', 'm19']
   const members = new Map(
@@ -129,7 +129,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     plain(tier, 'm11', 34, ['role=backend', 'port=99999']),
     plain(tier, 'm12;x', 35),
     plain(tier, 'm14', 36, ['role=database']),
-    plain(tier, 'm16', 37, ['role=backend', 'pool=one']),
+    plain(tier, 'm16', 37, ['role=backend', 'pool=solo']),
   ])
   await untilReady(lb, ['m9', ...names].sort())
   expect(await says(lb, 'm1', /^m1 takes traffic in pool web: .*HAProxy says UP \(L7OK\)/)).toBe(0)
@@ -239,7 +239,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(
       lb,
       'm16',
-      /^m16 takes traffic in pool one: a drain by \S+ was refused \d+ [sm] ago: pool one has 1 server/,
+      /^m16 takes traffic in pool solo: a drain by \S+ was refused \d+ [sm] ago: pool solo has 1 server/,
     ),
   ).toBe(0)
   const twin = ['-bind', `${tier.ip(19)}:7947`, '-rpc-addr', `${tier.ip(19)}:7374`, '-node', 'm13']
@@ -282,8 +282,8 @@ test.concurrent('the first line of muster why names what is wrong with a server,
   ).toBe(1)
   await tier.signal('m16-app', 'KILL')
   const empty =
-    /^pool one has no server in traffic, requests wait up to 10 s: m16 (is|has been) out of pool one .*nothing listens on/
-  expect(await says(lb, 'one', empty)).toBe(1)
+    /^pool solo has no server in traffic, requests wait up to 10 s: m16 (is|has been) out of pool solo .*nothing listens on/
+  expect(await says(lb, 'solo', empty)).toBe(1)
   await eventually(
     () => serf(members.get('m1') as never, 'force-leave', '-prune', 'm7'),
     () => true,

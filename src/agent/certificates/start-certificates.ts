@@ -12,7 +12,7 @@ import { joinEarly, otherBalancers, type Peers } from '../../cluster/index.ts'
 interface CertificatesDeps extends Deps {
   readonly serf: Engine
   readonly journal: Pick<Journal, 'append'>
-  readonly askBalancer: Peers['askBalancer']
+  readonly requestCertificates: Peers['requestCertificates']
 }
 
 const ANSWER_MS_MAX = 5_000
@@ -37,7 +37,7 @@ export async function startCertificates(
 ): Promise<Certificates> {
   const { state_dir, cluster, acme } = config
   const wantsToJoin = cluster.join.length > 0 || cluster.discover !== undefined
-  const { serf, journal, askBalancer, clock } = deps
+  const { serf, journal, requestCertificates, clock } = deps
   const stopped = new AbortController()
   scope.defer(() => stopped.abort())
   const certificates = new Certificates(acme, {
@@ -48,11 +48,15 @@ export async function startCertificates(
     balancerKey: cluster.balancer_key,
     record: record => journal.append({ kind: 'command', ...record }),
     askOthers: async () => {
-      if (askBalancer === undefined) return { asked: [], isJoining: false }
+      if (requestCertificates === undefined) return { asked: [], isJoining: false }
       const names = otherBalancers(serf)
       const askOne = async (name: string) => {
         const ip = serf.members().find(member => member.name === name)?.ip ?? '?'
-        return { name, ip, answer: await answerOf(() => askBalancer(name), clock, stopped.signal) }
+        return {
+          name,
+          ip,
+          answer: await answerOf(() => requestCertificates(name), clock, stopped.signal),
+        }
       }
       return { asked: await Promise.all(names.map(askOne)), isJoining: wantsToJoin && isAlone(serf) }
     },
@@ -66,7 +70,7 @@ export async function startCertificates(
   }
   scope.defer(serf.onChange(wakeIfBalancersChange))
   await certificates.prepare(acmeHosts(settings), acme, async () => {
-    if (askBalancer !== undefined && wantsToJoin) await joinEarly(config, deps)
+    if (requestCertificates !== undefined && wantsToJoin) await joinEarly(config, deps)
   })
   certificates.configure(acmeHosts(settings), acme)
   return certificates

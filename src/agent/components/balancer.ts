@@ -31,11 +31,12 @@ export async function startBalancer(
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
   const { dashboard, providers } = parts
-  const { askBalancer } = node.peers
+  const { requestCertificates } = node.peers
   const generations = new Generations(join(config.state_dir, 'generations'), node)
   const inForce = config.balancer && (await generations.load(config.balancer))
   const certificates =
-    inForce && (await startCertificates(config, inForce.settings, { ...node, askBalancer }, scope))
+    inForce &&
+    (await startCertificates(config, inForce.settings, { ...node, requestCertificates }, scope))
   const balancing =
     inForce &&
     providers &&
@@ -43,7 +44,13 @@ export async function startBalancer(
   if (balancing !== undefined) await dashboard.listenForHaproxy()
   // Not while a rollback is in force, because `record` would end it.
   if (config.balancer && !generations.rolledBackTo) await generations.record(config.balancer, 'start')
-  const reportDeps = { clock, serf, canShare: askBalancer !== undefined, certificates, balancing }
+  const reportDeps = {
+    clock,
+    serf,
+    canShare: requestCertificates !== undefined,
+    certificates,
+    balancing,
+  }
   components.add({
     api: {
       ...dashboard.handlers(serf, balancing),

@@ -64,7 +64,7 @@ export function followLabelRoutes(
   { docker, configuring }: { docker: DockerProvider; configuring: Configuring },
 ): void {
   if (node.config.balancer === undefined) return
-  const askNode = node.keyring && node.peers.askNode
+  const requestFrom = node.keyring && node.peers.requestFrom
   const { routes, containers } = docker
-  followRoutes(routes, { ...node, containers, configuring, askNode }, node.scope)
+  followRoutes(routes, { ...node, containers, configuring, requestFrom }, node.scope)
 }

@@ -53,7 +53,7 @@ async function standUp(script: Script = {}) {
     'GET /v1/rollout': () => READY,
     ...script,
   }
-  const askNode: ApiBackend['askNode'] = async (node, { method, path: url }) => {
+  const requestFrom: ApiBackend['requestFrom'] = async (node, { method, path: url }) => {
     const { pathname, searchParams } = new URL(url, 'http://host')
     const body = await answers[`${method} ${pathname}`]?.(node, Object.fromEntries(searchParams))
     return { status: body === undefined ? 404 : 200, body: body ?? {} }
@@ -72,7 +72,11 @@ async function standUp(script: Script = {}) {
     let backend: ApiBackend | undefined
     scope.use(await startApi({ socketPath: socket }, { log: silentLog, backend: () => backend }))
     const { handlers, stop } = await startDeploys({ ...host, ...deps, socket, path }, scope)
-    backend = { node: 'web-1', askNode, handlers: { ...handlers, ...Object.fromEntries(localAnswers) } }
+    backend = {
+      node: 'web-1',
+      requestFrom,
+      handlers: { ...handlers, ...Object.fromEntries(localAnswers) },
+    }
     onTestFinished(() => scope[Symbol.asyncDispose]())
     return { stop, end: () => scope[Symbol.asyncDispose]() }
   }

@@ -24,9 +24,9 @@ interface PeersDeps {
 /** The one way to ask other agents: by a Serf query for short data, by HTTPS for long data. */
 export interface Peers extends PeerQueries {
   /** Sends a request to another agent. */
-  readonly askNode: ApiBackend['askNode']
+  readonly requestFrom: ApiBackend['requestFrom']
   /** Asks another balancer for its certificates. Undefined without a ring key or a balancer key. */
-  readonly askBalancer: ((node: string) => ReturnType<ApiBackend['askNode']>) | undefined
+  readonly requestCertificates: ((node: string) => ReturnType<ApiBackend['requestFrom']>) | undefined
 }
 
 /**
@@ -54,7 +54,7 @@ export async function startPeers(
     }
   }
   const ask =
-    (keys: RingKeys | undefined): Peers['askNode'] =>
+    (keys: RingKeys | undefined): Peers['requestFrom'] =>
     (node, request) => {
       const member = serf.members().find(({ name }) => name === node)
       if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
@@ -64,8 +64,9 @@ export async function startPeers(
   const askAsBalancer = ring && balancerKey && ask({ keys: [balancerKey] })
   return {
     ...peerQueries({ serf, clock, log }),
-    askNode: ask(ring),
-    askBalancer: askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
+    requestFrom: ask(ring),
+    requestCertificates:
+      askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
   }
 }
 

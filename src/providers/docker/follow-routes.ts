@@ -1,4 +1,4 @@
-import type { ApiBackend } from '../../api/index.ts'
+import { type ApiBackend, toRawRequest } from '../../api/index.ts'
 import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../base/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
@@ -18,12 +18,12 @@ interface FollowDeps {
   readonly containers: ContainerWatcher | undefined
   readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
   /** Undefined without a ring key. */
-  readonly askNode: ApiBackend['askNode'] | undefined
+  readonly requestFrom: ApiBackend['requestFrom'] | undefined
 }
 
 /** Changes the balancer whenever containers of this or another host ask for other routes. */
 export function followRoutes(routes: RouteClaims, deps: FollowDeps, scope: Scope): void {
-  const { serf, containers, configuring, askNode, clock } = deps
+  const { serf, containers, configuring, requestFrom, clock } = deps
   const self = serf.local().name
   const apply = repeated(
     () => configuring.applyAgain('labels', 'labels of containers'),
@@ -48,7 +48,7 @@ export function followRoutes(routes: RouteClaims, deps: FollowDeps, scope: Scope
     // A new agent does not know all members yet.
     const areAllKnown = members.length > 0 && clock.nowMs() >= knownAtMs
     if (areAllKnown) for (const { member } of routes.claims) if (!names.has(member)) routes.set(member)
-    await Promise.all(members.map(member => updateFrom(member, routes, askNode)))
+    await Promise.all(members.map(member => updateFrom(member, routes, requestFrom)))
   }
   const update = repeated(
     updateOthers,
@@ -74,17 +74,17 @@ export function routeWarnings(
     : []
 }
 
-/** Asks a member for its routes if its tag says that they have changed. @throws the errors of `askNode` */
+/** Asks a member for its routes if its tag says that they have changed. @throws the errors of `requestFrom` */
 async function updateFrom(
   { name, status, tags }: SerfMember,
   routes: RouteClaims,
-  askNode: FollowDeps['askNode'],
+  requestFrom: FollowDeps['requestFrom'],
 ): Promise<void> {
   const tag = routesVersionIn(tags)
   if (status === 'left') return routes.set(name)
   if (status !== 'alive' || tag === '?' || tag === routesTag(routes.of(name))) return
-  if (tag === undefined || askNode === undefined) return routes.set(name)
-  const { body } = await askNode(name, { method: 'GET', path: '/v1/routes' })
+  if (tag === undefined || requestFrom === undefined) return routes.set(name)
+  const { body } = await requestFrom(name, toRawRequest('GET /v1/routes'))
   const answer = (body as { routes?: unknown } | null)?.routes
   if (answer !== undefined) routes.set(name, answer)
 }

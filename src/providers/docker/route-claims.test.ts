@@ -158,14 +158,14 @@ test('containers share a pool only if their rules are the same', () => {
   lb.run('lb', {
     red: traefik('app', 'Host(`red.org`)'),
     blue: traefik('app', 'Host(`blue.org`)'),
-    one: { ...host('one.org'), 'muster.pool': 'app' },
-    two: { ...host('two.org'), 'muster.pool': 'app' },
+    first: { ...host('one.org'), 'muster.pool': 'app' },
+    second: { ...host('two.org'), 'muster.pool': 'app' },
     ab: host('a.org, b.org'),
     ac: host('a.org, c.org'),
     api: host('a.org', '/api'),
   })
   const targets = ['red', 'blue', 'one', 'two', 'a', 'b', 'c'].map(name => lb.targetOf(`${name}.org`))
-  expect(targets).toEqual(['red', 'blue', 'one', 'two', 'ab', 'ab', 'ac'])
+  expect(targets).toEqual(['red', 'blue', 'first', 'second', 'ab', 'ab', 'ac'])
   expect(lb.targetOf('a.org', '/api/x')).toBe('api')
 })
 
