@@ -5,7 +5,7 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs'
-import { relative } from 'node:path'
+import { basename, relative } from 'node:path'
 
 const VITEST = 'node_modules/.bin/vitest'
 const LOGS = 'test-logs'
@@ -54,9 +54,10 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
     process.exit(130)
   })
 
-const stages = chooseStages()
-if (stages.length === 0)
-  refuse(`no file of this suite has ${names.map(name => `"${name}"`).join(' or ')} in its path`)
+const allStages = listStages()
+const unknown = names.find(name => choose(allStages, [name]).length === 0)
+if (unknown !== undefined) refuse(`no file of this suite has "${unknown}" in its path`)
+const stages = names.length === 0 ? allStages : choose(allStages, names)
 if (suite === 'test' && words.length === 0 && !(await succeeds(['npm', 'run', '--silent', 'check']))) {
   console.error('muster: types, lint or format are wrong, see above; no test was run')
   process.exit(1)
@@ -78,26 +79,31 @@ function refuse(reason) {
   process.exit(2)
 }
 
-/** Gives each step its files, and leaves out the steps for which the names leave nothing. */
-function chooseStages() {
+/** The stages of the suite, with the files of each step. */
+function listStages() {
   const listed = JSON.parse(
     execFileSync(VITEST, ['list', '--filesOnly', '--json'], { encoding: 'utf8' }),
   )
   const free = new Map(listed.map(({ file, projectName }) => [relative('.', file), projectName]))
-  const isNamed = path =>
-    names.length === 0 || names.some(name => path.includes(name.replace(/^\.\//, '')))
   const withFiles = step => {
     const files = [...free.keys()].filter(
       file => file === step.file || step.projects?.includes(free.get(file)),
     )
     for (const file of files) free.delete(file)
-    // All scripts of one suite are in one folder, whose name would choose them all.
-    const isChosen =
-      files.some(isNamed) ||
-      (step.script && (isNamed(step.script.split('/').at(-1)) || names.includes(step.script)))
-    return isChosen ? [{ ...step, files: files.filter(isNamed) }] : []
+    return { ...step, files }
   }
-  return SUITES[suite].map(steps => steps.flatMap(withFiles)).filter(steps => steps.length > 0)
+  return SUITES[suite].map(steps => steps.map(withFiles))
+}
+
+/** Keeps only the files and scripts that have one of these names. */
+function choose(stages, names) {
+  const isNamed = path => names.some(name => path.includes(name.replace(/^\.\//, '')))
+  // Not by its folder: `package` would choose all of test/package.
+  const isChosen = ({ script, files }) =>
+    files.length > 0 || (script && (isNamed(basename(script)) || names.includes(script)))
+  return stages
+    .map(steps => steps.map(step => ({ ...step, files: step.files.filter(isNamed) })).filter(isChosen))
+    .filter(steps => steps.length > 0)
 }
 
 /** Runs a step. If there are many, its output goes to a file, and is shown only after a failure. */
