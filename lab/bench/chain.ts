@@ -179,7 +179,7 @@ export class Chain implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const service of this.#supervising) service.child.kill('SIGTERM') // killed, it would leave its services running
+    for (const agent of this.#supervising) agent.child.kill('SIGTERM') // killed, it would leave its services running
     const stopped = Promise.all(this.#supervising.map(agent => agent.exited))
     await Promise.race([stopped, pause(STOP_MS, undefined, { ref: false })])
     await this.#tier[Symbol.asyncDispose]()

@@ -1,5 +1,5 @@
 /** Sends commands to HAProxy's sockets, and reads from them which servers get requests. */
-import { connect } from 'node:net'
+import { connect, isIP } from 'node:net'
 
 /** srv_op_state of `show servers state`. */
 const OP_UP = '2'
@@ -21,8 +21,10 @@ export function command(socket: string, text: string): Promise<string> {
 export async function serving(adminSocket: string): Promise<ReadonlySet<string> | undefined> {
   const lines = (await command(adminSocket, 'show servers state')).split('\n')
   const rows = lines.filter(line => /^\d+ /.test(line)).map(line => line.split(' '))
+  // Muster's template also has a server on a unix socket, which is no web server.
   const up = rows.filter(
-    ([, , , , , state, admin]) => state === OP_UP && (Number(admin) & ~WAS_DISABLED) === 0,
+    ([, , , , address = '', state, admin]) =>
+      isIP(address) !== 0 && state === OP_UP && (Number(admin) & ~WAS_DISABLED) === 0,
   )
   return lines.length < 2 ? undefined : new Set(up.map(row => row[4] ?? ''))
 }
