@@ -67,16 +67,19 @@ test('all hosts get the new version and no request is lost, although the command
   await killed.exited
   const follower = await deployUntil(tier, 'follower', webs[2], 'web-3: ')
   expect(follower.output).toMatch(/^a deploy of web runs already: \S+ began it on web-2/)
+  await tier.signal('follower', 'INT') // so that it makes no second deploy
+  expect(await follower.exited).toBe(1)
   openGate()
 
-  expect(await follower.exited).toBe(0)
+  const history = await eventually(
+    () => tier.ask(webs[0], 'history', '--kind', 'command'),
+    text => /done.*restart web --everywhere/.test(text),
+  )
   const { lost, doubled, unknown, posts } = await verdictOn(tier, load)
   expect({ lost, doubled, unknown }).toEqual({ lost: 0, doubled: 0, unknown: 0 })
   expect(posts).toBeGreaterThan(0)
   expect(await askMany(tier.site, 60)).toEqual(['web-2-v2', 'web-3-v2', 'web-4-v2'])
-  const history = await tier.ask(webs[0], 'history', '--kind', 'command')
   expect(history.match(/restart web(?! --)/g)).toHaveLength(1)
-  expect(history).toMatch(/done.*restart web --everywhere/)
   expect(await tier.ask(lb, 'history', '--kind', 'command')).toMatch(/begun.*restart web --everywhere/)
 })
 

@@ -49,7 +49,10 @@ async function standUp(script: Script = {}) {
   const answers: Script = {
     'GET /v1/members': () => ({ members: ['web-1', 'web-2', 'web-3'].map(name => memberOf(name)) }),
     'GET /v1/status': () => ({ services: [{ name: 'web', state: 'ready', pool: 'web' }] }),
-    'POST /v1/restart': node => ({ count: restarted.push(node) }),
+    'POST /v1/restart': node => {
+      restarted.push(node)
+      return { restart: 'begun' }
+    },
     'GET /v1/rollout': () => READY,
     ...script,
   }
@@ -211,6 +214,36 @@ test('Ctrl-C in a command that only follows a deploy does not stop it, and --sto
   await runRestart({ socket, stop: true, wait: true }, 'web')
   isReady = true
   await until(() => history.at(-1)?.endsWith('stopped; 1 of 3 hosts done') === true)
+  expect(restarted).toEqual(['web-1'])
+})
+
+test('a command that finds a running deploy waits for it, and then deploys on all hosts itself', async () => {
+  let isReady = false
+  const { run, socket, untilTold, restarted } = await standUp({
+    'GET /v1/rollout': () => (isReady ? READY : STARTING),
+  })
+  await apiRequest(socket, 'POST /v1/deploy', { id: 'a', service: 'web', user: 'anna' })
+  const second = run()
+  await untilTold('web-1: starting')
+  isReady = true
+  expect((await second).exit).toBe(0)
+  expect(restarted).toEqual(['web-1', 'web-2', 'web-3', 'web-1', 'web-2', 'web-3'])
+})
+
+test('a command that waits for another deploy starts nothing if an operator stops that one', async () => {
+  let isReady = false
+  const { run, socket, untilTold, restarted } = await standUp({
+    'GET /v1/rollout': () => (isReady ? READY : STARTING),
+  })
+  await apiRequest(socket, 'POST /v1/deploy', { id: 'a', service: 'web', user: 'anna' })
+  const second = run()
+  await untilTold('web-1: starting')
+  await runRestart({ socket, stop: true, wait: true }, 'web')
+  isReady = true
+  expect(await second).toMatchObject({
+    exit: 1,
+    stderr: expect.stringContaining('no deploy of its own'),
+  })
   expect(restarted).toEqual(['web-1'])
 })
 

@@ -20,8 +20,8 @@ import { printable } from '../output/table.ts'
 import { warnIfPoolIsEmpty } from './empty-pool.ts'
 
 /**
- * Asks the agent to restart a service on all hosts, and follows that deploy. If one runs already, follows that.
- * The deploy goes on if this command is killed or loses its terminal.
+ * Asks the agent to restart a service on all hosts, and follows that deploy. If one runs already, follows that
+ * one first: it may have begun before the files were changed. A deploy goes on if this command is killed or loses its terminal.
  */
 export async function restartEverywhere(
   options: ApiOptions & { readonly release?: boolean },
@@ -30,10 +30,11 @@ export async function restartEverywhere(
 ): Promise<void> {
   const [socket, id, signal] = [socketOf(options), randomUUID(), interruptSignal()]
   const release = options.release === undefined ? undefined : options.release ? 'always' : 'never'
-  const begun = await beginDeploy(socket, { id, service, user: userName(), atOnce, release }, signal)
+  const request = { id, service, user: userName(), atOnce, release } as const
+  const { begun, deploy } = await deployInTurn(socket, request, signal)
   const isOwn = begun.id === id
-  const deploy = await followDeploy({ ...begun, socket, service, isOwn }, signal)
-  if (deploy?.end !== 'done') process.exitCode = EXIT.failed
+  if (!isOwn) printMessage('this command has started no deploy of its own')
+  if (deploy?.end !== 'done' || !isOwn) process.exitCode = EXIT.failed
   if (deploy?.error !== undefined)
     throw deploy.error.isRefused
       ? new RefusedError(deploy.error.message)
@@ -69,6 +70,22 @@ export async function stopDeploy(socket: string, service: string): Promise<void>
       )
     throw errors.find(failure => !(failure instanceof NotFoundError)) ?? errors[0]
   })
+}
+
+/** Follows the deploys of others until its own can begin. Gives up if one of those fails or is stopped. */
+async function deployInTurn(
+  socket: string,
+  request: RequestOf<'POST /v1/deploy'>,
+  signal: AbortSignal,
+) {
+  for (;;) {
+    const begun = await beginDeploy(socket, request, signal)
+    const isOwn = begun.id === request.id
+    const deploy = await followDeploy({ ...begun, socket, service: request.service, isOwn }, signal)
+    const hasEndedWell = deploy?.end === 'done' && deploy.stoppedBy === undefined
+    if (isOwn || !hasEndedWell || signal.aborted) return { begun, deploy }
+    printMessage('that deploy is done; now the deploy of this command begins')
+  }
 }
 
 async function beginDeploy(

@@ -28,8 +28,8 @@ export const command: CommandSpec = {
     'Open requests finish first. The last server of a pool waits until another one is back; to restart it ' +
     'anyway, run the command again.\n\n' +
     'With --everywhere, the first host that does not get ready ends the restart, and the others keep ' +
-    'the old version. The agent does the work, so a lost terminal stops nothing: run the command again ' +
-    'to follow it. Ctrl-C in the first command stops it.\n\nExit status 0: all are ready. 1: one is not.',
+    'the old version. The agent does the work, so a lost terminal stops nothing. A second command ' +
+    'follows the running deploy, and then makes its own. Ctrl-C stops only the deploy of its own command.\n\nExit status 0: all are ready. 1: one is not.',
   examples: ['muster restart web', 'muster restart web --on web-2', 'muster restart web --everywhere'],
   connection: 'api',
   run: (options, [service = '']) => runRestart(options as RestartOptions, service),

@@ -70,7 +70,7 @@ export function eventLines(event: DeployEvent, { service, releaseHost }: DeployR
 export function followingText({ service, user, since }: DeployReport, node: string): string {
   const ageMs = Math.max(0, Date.now() - Date.parse(since))
   return printable(
-    `a deploy of ${service} runs already: ${user} began it on ${node}, ${formatAge(ageMs)} ago. This command only follows it. If you have changed files since then, run it again afterwards`,
+    `a deploy of ${service} runs already: ${user} began it on ${node}, ${formatAge(ageMs)} ago. This command follows it, and then deploys again. If you do not need that, press Ctrl-C now; the running deploy goes on`,
   )
 }
 
