@@ -266,10 +266,14 @@ test('a node that is not a balancer says so when it is asked for the traffic', a
   )
 })
 
-test('the client does not load zod, and the servers do not load the schemas of the answers', async () => {
+test('the client does not load zod, and the servers start without the schemas of the answers', async () => {
   const filesOf = async (entry: string) => {
     await using bundle = await rolldown({ input: join(import.meta.dirname, entry), platform: 'node' })
-    return (await bundle.generate()).output[0].moduleIds.join('\n')
+    const { output } = await bundle.generate()
+    const atStart = output.filter(
+      ({ fileName }) => fileName === output[0].fileName || output[0].imports.includes(fileName),
+    )
+    return atStart.flatMap(file => (file.type === 'chunk' ? file.moduleIds : [])).join('\n')
   }
   const [client, servers] = [await filesOf('index.ts'), await filesOf('server.ts')]
   expect(servers).toContain('/zod/')

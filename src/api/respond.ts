@@ -81,7 +81,18 @@ async function passOn(route: Route, request: Received, node: string, backend: Ap
   const query = new URLSearchParams(request.query)
   query.delete('node')
   const body = route.body && (await request.readBody())
-  return await backend.requestFrom(node, { method, path: `${path}?${query.toString()}`, body })
+  const answer = await backend.requestFrom(node, { method, path: `${path}?${query.toString()}`, body })
+  return answer.status === 200 ? await checkedForDeploy(route, answer, node) : answer
+}
+
+/** A deploy acts on the answers of other agents. So each must fit its schema, and has no other fields. */
+async function checkedForDeploy(route: Route, answer: RawAnswer, node: string): Promise<RawAnswer> {
+  const schemas: Partial<Record<Route['answer'], z.ZodType>> = await import('./answers/deploy.ts')
+  const result = schemas[route.answer]?.safeParse(answer.body)
+  if (result === undefined) return answer
+  return result.success
+    ? { status: 200, body: result.data }
+    : errorAnswer(500, `the agent of ${node} has sent an invalid answer`)
 }
 
 /** @throws ApiResponseError, whose message names the first invalid parameter or field */

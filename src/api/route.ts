@@ -22,7 +22,7 @@ export interface Route {
    */
   readonly body?: z.ZodType
   /**
-   * The name of a schema in `answers/`. Only types, documents and tests need those schemas. So the table
+   * The name of a schema in `answers/`. An agent that only answers needs none of those schemas. So the table
    * does not import them, which saves each agent 3 MiB.
    */
   readonly answer: keyof typeof answers

@@ -118,7 +118,7 @@ export class DeployRun {
       if (agentStop.aborted) return // the host may have got the request
       outcome = this.#outcome('failed', 'refused', messageOf(failure))
     }
-    const ended: HostOutcome = { node, ...outcome }
+    const ended: HostOutcome = { ...outcome, node }
     record.update({ hosts: record.state.hosts.map(host => (host.node === node ? ended : host)) })
     if (outcome.state !== 'running') record.add({ code: 'host-ended', host: ended })
   }
