@@ -41,6 +41,7 @@ test("an open quote in a container's command is an error with its place", () => 
     'muster.yaml:4:14: services.web.command: has a quote that is not closed',
   )
   expect(messageFor(service("release: echo it's"))).toContain('muster.yaml:4:14: services.web.release')
+  expect(messageFor(service("entrypoint: sh -c 'a"))).toContain('services.web.entrypoint: has a quote')
 })
 
 test('the error for an unknown key has its place, the most similar key and all allowed keys', () => {

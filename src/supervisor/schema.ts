@@ -211,7 +211,7 @@ export const service = settings({
       if (given[key as keyof typeof given] !== undefined) report([key], 'needs an "image"')
     if (user !== undefined && !/^[A-Za-z_][^:]*$/.test(user)) report(['user'], 'is not a user name')
   } else {
-    for (const key of ['command', 'release'] as const)
+    for (const key of ['command', 'entrypoint', 'release'] as const)
       if (!hasClosedQuotes(given[key] ?? []))
         report([key], 'has a quote that is not closed, or ends with a backslash')
     if (port === 'auto')

@@ -6,6 +6,7 @@ const PARTS = String.raw`a|é| |''|""|"x y"|"'"|'a\\b'|'\"'|'\$'|"\\"|"\""|"\$"|
 
 test("a container's command has the same words as in a shell, however quotes follow each other", () => {
   const line = PARTS.flatMap(first => PARTS.map(second => `${first}${second}z`)).join(' ')
+  expect(wordsOf(`^a$"b" c$'d'`)).toEqual(['^a$b', 'c$d'])
   const printed = execFileSync('sh', ['-c', `printf '%s\\0' ${line}`], { encoding: 'utf8' })
   expect(wordsOf(line)).toEqual(printed.split('\0').slice(0, -1))
 })

@@ -1,7 +1,7 @@
 import { split } from 'shlex'
 
-/** Matches text in single quotes, text in double quotes, or a character after a backslash. */
-const QUOTED = /'[^']*'|"(?:\\[^]|[^"\\])*"|\\[^]/g
+/** Matches text in single quotes, text in double quotes, a character after a backslash, or `$`. */
+const QUOTED = /'[^']*'|"(?:\\[^]|[^"\\])*"|\\[^]|\$/g
 
 /**
  * Splits the command line of a container into words, as a shell does. Replaces no variables.
@@ -9,7 +9,13 @@ const QUOTED = /'[^']*'|"(?:\\[^]|[^"\\])*"|\\[^]/g
  */
 export function wordsOf(command: string | readonly string[]): readonly string[] {
   if (typeof command !== 'string') return command
-  return split(command.replace(QUOTED, text => (text.startsWith('"') ? inSingleQuotes(text) : text)))
+  return split(command.replace(QUOTED, forShlex))
+}
+
+/** `shlex` would read `$'…'` as Bash does. Compose and `sh` keep that `$`. */
+function forShlex(part: string): string {
+  if (part === '$') return '\\$'
+  return part.startsWith('"') ? inSingleQuotes(part) : part
 }
 
 /**
@@ -18,7 +24,7 @@ export function wordsOf(command: string | readonly string[]): readonly string[] 
  */
 function inSingleQuotes(doubleQuoted: string): string {
   const text = doubleQuoted.slice(1, -1).replace(/\\([$`"\\])|\\\n/g, '$1')
-  return `'''${text.replaceAll("'", "'\\''")}'` // the empty quotes keep `$"…"` from becoming `$'…'`
+  return `'${text.replaceAll("'", "'\\''")}'`
 }
 
 /** True if `wordsOf` accepts the command line. */
