@@ -108,7 +108,14 @@ export function importProcfile({ path, text }: SourceFile, readFile: ReadFile): 
   const hasRelease = services.delete('release') // Heroku runs it once for each new version
   return {
     services,
-    notes: hasRelease ? [`${path}: "release" is no service: run it when you deploy`] : [],
+    notes: [
+      ...(hasRelease ? [`${path}: "release" is no service: run it when you deploy`] : []),
+      ...(Object.keys(env).length > 0
+        ? [
+            `${cwd}/.env: its variables are copied into "env". Later changes of this file have no effect`,
+          ]
+        : []),
+    ],
   }
 }
 
