@@ -119,7 +119,7 @@ export type GuestRefusal = { readonly member: string } & (
       | { readonly code: 'route-refused'; readonly problem: string }
     ))
   | {
-      readonly code: 'pool-closed' | 'pool-without-ring' | 'server-is-frontend'
+      readonly code: 'pool-closed' | 'pool-without-ring' | 'member-is-listed' | 'server-is-frontend'
       readonly server: string
       readonly address: string
       readonly pool: string

@@ -158,7 +158,9 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'pool-closed': ({ address, member, pool }) =>
     say`the container at ${address} on ${member} gets no requests, because pool ${pool} is closed to labels. To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
   'pool-without-ring': ({ server, pool }) =>
-    say`${server} is not taken into pool ${pool}, because the pool is closed to members. To open it, add ring: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
+    say`${server} is not taken into pool ${pool}, because the pool is closed to members. If it was in traffic, it stays until a listed server takes over. To open the pool, add ring: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
+  'member-is-listed': ({ server, pool, address }) =>
+    say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut. Add ring: true to balancer.pools.${pool}.from`,
   'list-unknown': ({ pool, list, problem, forMs, kept }) =>
     say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays in force, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
   'list-refused': ({ pool, list, entries }) =>

@@ -3,7 +3,13 @@ import type * as z from 'zod'
 import { conflict, flag, path, settings } from '../base/schema.ts'
 
 export const from = settings({
-  file: path.optional().describe("A JSON file with targets, in the format of Prometheus's `file_sd`."),
+  file: path
+    .refine(
+      name => !name.includes('*'),
+      'must be one file; patterns with * are not supported. To join files: jq -s add *.json',
+    )
+    .optional()
+    .describe("A JSON file with targets, in the format of Prometheus's `file_sd`."),
   ring: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),

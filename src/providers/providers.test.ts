@@ -103,6 +103,12 @@ test('a member cannot join a pool without the ring, and entries without an effec
   ])
 })
 
+test('a member whose address is listed in a pool without the ring is told that it cannot drain', async () => {
+  write('10.0.0.1:80')
+  const { warnings } = await run({ file }, [ofMember(1, 'alive')])
+  expect(warnings).toEqual([expect.stringMatching(/web-1 cannot drain before a restart.*ring: true/)])
+})
+
 test("the settings need a source of servers, the ring for labels, and a file that no service's user can change", () => {
   const load = (pools: object, more: object = {}, labels: object = {}) => {
     const textOf = () => JSON.stringify({ balancer: { pools, labels }, ...more })

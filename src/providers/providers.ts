@@ -66,9 +66,12 @@ export class Providers {
     )
     const isOpen = ({ pool }: WantedServer) => lists.get(pool)?.hasRing !== false
     const shutOut = announced.filter(server => !isOpen(server))
-    this.#closedPools = shutOut.filter(({ liveness }) => liveness === 'alive').map(closedPoolWarning)
     const ofMembers = announced.filter(isOpen)
     const current = this.#ofPools.servers()
+    const notListed = new Set(withoutThoseOf(current, shutOut))
+    this.#closedPools = shutOut
+      .filter(({ liveness }) => liveness === 'alive')
+      .map(server => closedPoolWarning(server, !notListed.has(server)))
     // A list may have lost servers while no agent ran.
     const former = withoutThoseOf(current, this.#former).map(unlisted)
     this.#former = []
@@ -114,9 +117,10 @@ function unlisted(server: WantedServer): WantedServer {
   return isPresent ? { ...server, liveness: 'unlisted' } : server
 }
 
-function closedPoolWarning(server: WantedServer): Warning {
+function closedPoolWarning(server: WantedServer, isListed: boolean): Warning {
   const { host: member, name, pool } = server
-  return { code: 'pool-without-ring', member, server: name, address: formatAddress(server), pool }
+  const code = isListed ? 'member-is-listed' : 'pool-without-ring'
+  return { code, member, server: name, address: formatAddress(server), pool }
 }
 
 function allRoutesOf(sources: readonly RouteSource[]): RouteSource {

@@ -113,7 +113,8 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   await untilPool(tier, balancer, 'member')
   const load = loadOn(tier)
 
-  await apply({ file: '../a.json' })
+  await expect(apply({ file: '../*.json' })).rejects.toThrow(/must be one file/)
+  await expect(apply({ file: '../a.json' })).rejects.toThrow(/a.json: it does not exist/)
   await untilWarning(balancer, /a.json: it does not exist/)
   expect(await askMany(tier.site)).toEqual(['member'])
   writeList(tier, 'a.json', [3])

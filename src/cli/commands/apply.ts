@@ -9,6 +9,7 @@ import { UsageError } from '../output/usage-error.ts'
 import { printReleaseLeftOut, releaseAndReport } from './release.ts'
 import { waitAndReport } from './restart.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
+import { printable } from '../output/table.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -23,6 +24,9 @@ export const command: CommandSpec = {
   connection: 'api',
   run: runApply,
 }
+
+/** The settings that can give a pool another list of servers. */
+const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$/
 
 interface ApplyOptions extends ChangeOptions {
   readonly plan?: string
@@ -48,10 +52,21 @@ export async function runApply(options: ApplyOptions): Promise<void> {
   if (!result.isApplied || options.wait === false) return
   if (newInstances.length > 0) await waitAndReport({ ...options, output: 'text' }, newInstances)
   if (!hasBalancer(result.plan)) return
+  if (result.plan.settings.some(({ path }) => FROM_SETTING.test(path)))
+    await reportUnusableLists(options)
   const hasCertificates = await waitForCertificates(socketOf(options))
   // A name that has failed earlier must not make each later change fail.
   const isAboutNames = result.plan.settings.some(({ path }) => /^acme\.|\.tls(?:\.hosts|$)/.test(path))
   if (isAboutNames && !hasCertificates) process.exitCode = EXIT.failed
+}
+
+/** A pool keeps its last servers while its new list cannot be used. Then the change is not in force yet. */
+async function reportUnusableLists(options: ApplyOptions): Promise<void> {
+  const { findings = [] } = await apiRequest(socketOf(options), 'GET /v1/status')
+  for (const { code, sentence } of findings) {
+    if (code === 'list-unknown' || code === 'list-refused') printMessage(printable(sentence))
+    if (code === 'list-unknown') process.exitCode = EXIT.failed
+  }
 }
 
 /** Runs the command `release` of the services that the plan replaces. @returns false if one fails */

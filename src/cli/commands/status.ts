@@ -97,7 +97,7 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
   const from = (text = '-') => (hasLists ? [text] : [])
   const rows = pools.flatMap(({ name: pool, servers, staticServers = [] }) => {
     if (servers.length + staticServers.length === 0)
-      return [[pool, '-', '-', 'empty', '-', ...from(), 'no member serves this pool']]
+      return [[pool, '-', '-', 'empty', '-', ...from(), 'this pool has no server']]
     const reason = 'in the template; no member has this address'
     const all = [
       ...servers,

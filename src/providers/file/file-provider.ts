@@ -23,7 +23,7 @@ import { readTargets, type Target, type Targets } from './targets.ts'
 const POLL_MS = 500
 const FILE_BYTES_MAX = 4 * 2 ** 20
 const READ_MS_MAX = 5_000
-/** A new list waits this long for its names. Later answers make another list. */
+/** One look waits this long for new names. The first list is then used without the missing ones. */
 const LOOKUP_MS_MAX = 1_000
 const FIRST_LOOK_MS_MAX = 2_000
 /** To find out who can write a file may start two programs. */
@@ -105,6 +105,11 @@ class FileProvider implements Provider {
     if (typeof found === 'string') return { unknown: found }
     const names = found.targets.map(({ host }) => host).filter(host => isIP(host) === 0)
     await this.#within(LOOKUP_MS_MAX, this.#addresses.follow(names), signal).catch(() => undefined)
+    // With only the names that have answered so far, a few servers would replace all of the last list.
+    const isPending = (name: string) =>
+      Object.values(this.#addresses.get(name)).every(value => value === undefined)
+    const hasServers = 'servers' in this.#listing || this.#context.lastServers.length > 0
+    if (hasServers && names.some(isPending)) return this.#listing
     const ips = JSON.stringify(names.map(name => this.#addresses.get(name)))
     if (this.#made?.found !== found || this.#made.ips !== ips)
       this.#made = { found, ips, listing: this.#listingOf(found) }

@@ -9,7 +9,7 @@ test("a target is an IPv4 address, an IPv6 address or a name, and has the pool's
     '10.0.0.1:80',
     '10.0.0.2',
     '[FD00:0::01]:81',
-    'fd00::2',
+    '[fd00::2]',
     'App.example.org:82',
     '1st_db',
   ]
@@ -34,6 +34,8 @@ test.each([
   '0.0.0.0:80',
   '[::]:80',
   '[fe80::1%eth0]:80',
+  '[fe80::1]:80',
+  'fd00::a2eb:9100',
   'a\nb:80',
   '-a:80',
   '',

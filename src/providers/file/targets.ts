@@ -90,6 +90,10 @@ function readTarget(written: unknown, label: unknown, defaultPort: number): Targ
   if (address === undefined || host === undefined || address.port === 0)
     return 'is not HOST:PORT, such as 10.0.0.1:3000, [fd00::1]:3000 or app.example.org:3000'
   if (host === '0.0.0.0' || host === '::') return 'is not the address of one host'
+  if (/^fe[89ab].:/.test(host)) return 'is not reachable for HAProxy, because it is link-local'
+  // In `fd00::2:3000`, the last part could be the port.
+  if (host.includes(':') && !String(written).startsWith('['))
+    return 'is not in brackets, as in [fd00::1]:3000'
   const weight = typeof label !== 'object' && /^\d{1,3}$/.test(String(label)) ? Number(label) : -1
   if (weight < 0 || weight > 256) return `has the weight ${quoted(label)}, which is not 0 to 256`
   return { host, port: address.port, weight }

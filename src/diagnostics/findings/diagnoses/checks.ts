@@ -46,7 +46,7 @@ export const CHECK_DIAGNOSES = {
   }),
   unreachable: checkDiagnosis({
     failure: about =>
-      say`no connection to ${about.server?.address}${haproxyWords(about)}${howOften(about)}; its host is off, disconnected, or drops packets`,
+      say`no connection to ${about.server?.address}${haproxyWords(about)}${howOften(about)}; its host may be off or disconnected, or packets are dropped on the way`,
     headline: NO_ANSWER,
     cause: about => say`HAProxy gets no connection to ${about.server?.address}${haproxyWords(about)}`,
     advice: checkTheHost,
