@@ -63,7 +63,6 @@ export default defineConfig({
         name: 'endurance',
         description: 'A long test that repeats a quick one for minutes. It also has the tag `long`.',
         timeout: 1_800_000,
-        skip: !process.argv.includes('long'), // for now: only on request
       },
     ],
     isolate: false,
