@@ -133,9 +133,10 @@ test('two balancers that start together order once, and a third one has the cert
   expect(await untilServed(tier.ip(2), root)).toBe(serial)
 
   const third = startBalancer(tier, authority, 3)
+  // Before HAProxy starts, the agent opens the port for a moment, to see that it is free. That resets a connection.
   const firstHandshake = () =>
     served(tier.ip(3), root).catch((failure: NodeJS.ErrnoException) =>
-      failure.code === 'ECONNREFUSED' ? '' : failure.message,
+      failure.code === 'ECONNREFUSED' || failure.code === 'ECONNRESET' ? '' : failure.message,
     )
   expect(await eventually(firstHandshake, outcome => outcome !== '', 5)).toBe(serial)
   await eventually(

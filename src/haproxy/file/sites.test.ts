@@ -275,14 +275,20 @@ test('with server_tls, only servers with a certificate of a trusted CA get reque
     server_tls: { verify: 'required' as const, ca },
     hold: { time: '0s' },
   })
-  await site({
+  const { balancer } = await site({
     frontends: frontendsOf({
       good: { bind: `${SITE}:${good}`, pool: 'a' },
       bad: { bind: `${SITE}:${bad}`, pool: 'b' },
     }),
     pools: poolsOf({ a: poolOf(own), b: poolOf(foreign) }),
-    servers: [server('a'), server('b')],
+    servers: [server('a')],
   })
+  // The second server is ready for a moment at most, because its first check fails.
+  balancer.setServers([server('a'), server('b')])
+  await until(
+    () => balancer.status().pools[1]?.servers.some(({ state }) => state !== 'entering') === true,
+  )
+  await balancer.whenIdle()
   expect(await ask(good)).toMatchObject({ status: 200, body: '127.0.0.1' })
   expect(await ask(bad)).toMatchObject({ status: 503 })
 })
