@@ -1,6 +1,7 @@
 import type { ApiBackend, Handlers } from '../api/index.ts'
 import { assert, Scope } from '../base/index.ts'
 import type { Warning } from '../messages/index.ts'
+import type { Peers } from '../cluster/index.ts'
 
 /** `stop`: the host stops serving. `handover`: all processes keep running, and the next agent adopts them. */
 export type Ending = 'stop' | 'handover'
@@ -26,11 +27,12 @@ export class Components {
   #backend: ApiBackend | undefined
 
   add(component: Component): void {
+    assert(component.api === undefined || this.#backend === undefined, 'add handlers before openApi')
     this.#all.push(component)
   }
 
   /** Lets the API answer. Call it when the last component with `api` has been added. */
-  openApi(node: string, requestFrom: ApiBackend['requestFrom']): void {
+  openApi({ node, peers: { requestFrom } }: { readonly node: string; readonly peers: Peers }): void {
     const handlers: Partial<Handlers> = Object.assign({}, ...this.#all.map(({ api }) => api))
     const endpoints = this.#all.flatMap(({ api = {} }) => Object.keys(api))
     assert(endpoints.length === Object.keys(handlers).length, 'two components handle the same request')

@@ -1,10 +1,9 @@
 import { Scope } from '../base/index.ts'
 import type { AgentConfig } from '../config/index.ts'
 import type { Agent } from './agent.ts'
-import { startWatching } from './apply/watching.ts'
 import { Components } from './component.ts'
 import { checkBalancer, renewCertificates, startBalancer } from './components/balancer.ts'
-import { manageConfiguration } from './components/configuration.ts'
+import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
 import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
 import {
@@ -15,7 +14,12 @@ import {
   listenForRpc,
   startGossip,
 } from './components/gossip.ts'
-import { claimHost, listenForApi, startJournal, superviseServices } from './components/host.ts'
+import {
+  claimHost,
+  listenForApiAndDashboard,
+  startJournal,
+  superviseServices,
+} from './components/host.ts'
 import {
   announceContainers,
   createDockerProvider,
@@ -29,11 +33,12 @@ import {
   manageDeploys,
   manageDrains,
   manageServices,
+  replaceOutdatedServices,
 } from './components/services.ts'
-import { replaceOutdated } from './services/services.ts'
 
 /**
  * Starts the parts of the agent, one in each line. A new capability is one more line.
+ * The order matters: a part uses earlier ones, and ends before them.
  * Resolves when the node gossips, its services have processes and, on a balancer, HAProxy takes
  * traffic. Joining continues in the background.
  * @throws the first error. All parts are stopped then, except services of an earlier agent
@@ -48,7 +53,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   // The host alone.
   await claimHost(host)
   const journalWriter = await startJournal(host)
-  const dashboard = await listenForApi(host, journalWriter)
+  const dashboard = await listenForApiAndDashboard(host, journalWriter)
   await checkBalancer(host)
   const supervisor = await superviseServices(host, journalWriter)
   const tags = createTags(host, supervisor)
@@ -64,7 +69,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   announceContainers(node, containers)
   const handlers = handleEvents(node)
 
-  // Commands of operators.
+  // The parts that change and explain a running node.
   const services = manageServices(node, { balancing, containers })
   const configuring = await manageConfiguration(node, config, { ...balancer, services, handlers })
   const drains = manageDrains(node, balancing)
@@ -73,13 +78,13 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   followLabelRoutes(node, { docker, configuring })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })
   await listenForRpc(node, agent)
-  components.openApi(node.node, node.peers.requestFrom)
+  components.openApi(node)
 
   // Work in the background.
   joinRing(node, agent, balancing)
-  replaceOutdated(config.cluster, services, node, scope)
+  replaceOutdatedServices(node, services)
   renewCertificates(node, balancer, configuring)
-  startWatching(configuring, node, scope)
+  watchConfiguration(node, configuring)
 
   journalWriter.recordAtEnd('stopped') // instead of a failed start, because the start is complete
   agent.takeOwnership(scope.move())

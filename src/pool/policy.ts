@@ -119,6 +119,7 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   const isUnproven = waitsForProbe(server, context)
   const isSilent =
     server.failedProbes >= FAILED_PROBES_MAX && !isUnproven && uncheckedAddress !== undefined
+  // If the agent answers this balancer's ping, the address is still the member's, and a break does not count.
   if (wanted.agent !== 'answers') {
     if (decision.isDead === true) return decision
     if (lastDownMs > server.livenessSinceMs - DETECTION_MS) return dead('failed-down')
@@ -128,6 +129,7 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   if (wanted.state === 'draining') return keep('drain', { code: 'failed-draining' })
   if (isUnproven) return keep('entering', { code: 'unproven' })
   if (isSilent) return keep('maint', { code: 'failed-silent' })
+  // The server stays in traffic. HAProxy's checks take it out if it stops working.
   return keep('ready', { code: uncheckedAddress === undefined ? 'failed' : 'failed-answers' })
 }
 

@@ -4,7 +4,7 @@ import { parseSync } from 'rolldown/utils'
 import { expect, test } from 'vitest'
 
 /** The modules that each module may import, as the table in docs/architecture.md has them. */
-const below: Record<string, readonly string[]> = {
+const mayImport: Record<string, readonly string[]> = {
   base: [],
   codec: ['base'],
   memberlist: ['codec', 'base'],
@@ -155,7 +155,7 @@ const order: Record<string, readonly string[]> = {
   cli: ['output', 'options', 'serf', 'host', 'client', 'init', 'commands', '.'],
 }
 /** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
-const labBelow: Record<string, readonly string[]> = {
+const labMayImport: Record<string, readonly string[]> = {
   load: [],
   simulator: [],
   harness: ['load'],
@@ -208,16 +208,24 @@ const moduleOf = (path: string) => path.replace(/^src\//, '').split('/')[0] as s
 test('every module has its place in the picture', () => {
   expect(
     [...new Set(files.filter(name => name.includes('/')).map(moduleOf))].filter(
-      name => !(name in below),
+      name => !(name in mayImport),
     ),
   ).toEqual([])
 })
 
-test('a module imports only modules below it', () => {
+test('docs/architecture.md lists each module after those that it may import', () => {
+  const page = readFileSync(join(root, 'docs/architecture.md'), 'utf8')
+  const listed = [...page.matchAll(/^\| `(\w+)` \|/gm)].map(([, name = '']) => name)
+  expect(listed.toSorted()).toEqual(Object.keys(mayImport).sort())
+  for (const [index, name] of listed.entries())
+    expect(listed.slice(0, index), name).toEqual(expect.arrayContaining([...(mayImport[name] ?? [])]))
+})
+
+test('a module imports only the modules that it may', () => {
   const wrong = local.filter(({ file, to }) => {
     const [from, target] = [moduleOf(file), moduleOf(to)]
     if (from === target) return false
-    return !(below[from] ?? []).includes(target)
+    return !(mayImport[from] ?? []).includes(target)
   })
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
@@ -305,7 +313,7 @@ test('the folders of the test tools import in one direction', () => {
         relative(lab, join(root, file)).split('/')[0] as string,
         to.split('/')[0] as string,
       ]
-      return from !== folder && !(labBelow[from] ?? []).includes(folder)
+      return from !== folder && !(labMayImport[from] ?? []).includes(folder)
     })
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })

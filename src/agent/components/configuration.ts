@@ -4,6 +4,7 @@ import { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NewNode } from './gossip.ts'
+import { startWatching } from '../apply/watching.ts'
 
 /**
  * Lets operators plan, apply and roll back a configuration.
@@ -29,4 +30,9 @@ export async function manageConfiguration(
     warnings: () => configuring.warnings(),
   })
   return configuring
+}
+
+/** Applies changed files by itself, if `balancer.watch` asks for that. */
+export function watchConfiguration(node: NewNode, configuring: Configuring): void {
+  startWatching(configuring, node, node.scope)
 }

@@ -31,7 +31,10 @@ export async function startJournal(host: HostContext): Promise<JournalWriter> {
 }
 
 /** Opens the API's socket and addresses. Until `openApi`, they answer that the agent is starting. */
-export async function listenForApi(host: HostContext, { journal }: JournalWriter): Promise<Dashboard> {
+export async function listenForApiAndDashboard(
+  host: HostContext,
+  { journal }: JournalWriter,
+): Promise<Dashboard> {
   const { config, clock, log, scope, components } = host
   const deps = { clock, journal, log: componentLog(log, 'api'), backend: () => components.backend() }
   components.add({ api: { 'GET /v1/version': () => ({ version: VERSION }) } })

@@ -7,7 +7,7 @@ import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { HostMeter } from '../services/host-meter.ts'
 import { logsOf } from '../services/logs.ts'
-import { HostServices } from '../services/services.ts'
+import { HostServices, replaceOutdated } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 
@@ -62,6 +62,11 @@ export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys>
   )
   components.add({ api: handlers, prepareToLeave: stop, stop })
   return reported
+}
+
+/** Replaces the services that an earlier agent has started with other settings, as soon as that is safe. */
+export function replaceOutdatedServices(node: NodeContext, services: HostServices): void {
+  replaceOutdated(node.config.cluster, services, node, node.scope)
 }
 
 /** Ends the agent when its main service has failed for good. Then a container ends, too. */
