@@ -184,7 +184,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'requests-fail': ({ failed, pool }) =>
     say`${count(failed, 'request')} for pool ${pool} failed in the last 10 s; to see which: muster logs access`,
   'request-crashes': ({ requests, pool }) =>
-    say`${requests} may crash the servers of pool ${pool}: two servers closed the connection without an answer. Muster does not repeat such a request for ten minutes`,
+    say`${requests} may crash the servers of pool ${pool}: twice, a server closed the connection without an answer. Muster does not repeat such a request for ten minutes`,
   'request-timed-out': ({ requests, tookMs, pool }) =>
     say`${requests} got no answer in ${age(tookMs)}, so the client got a 504. If the application needs longer, raise balancer.pools.${pool}.timeouts.server`,
   'answer-timed-out': ({ requests, tookMs, pool }) =>

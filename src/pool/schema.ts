@@ -8,6 +8,8 @@ export const from = settings({
       name => !name.includes('*'),
       'must be one file; patterns with * are not supported. To join files: jq -s add *.json',
     )
+    // Half of a YAML file is valid YAML, so a file that is being written would lose servers.
+    .refine(name => !/\.ya?ml$/.test(name), 'must be JSON; YAML is not supported')
     .optional()
     .describe("A JSON file with targets, in the format of Prometheus's `file_sd`."),
   ring: flag

@@ -27,6 +27,7 @@ interface Wish {
   readonly name: string
   readonly from: unknown
   readonly port: number
+  readonly usesTls: boolean
 }
 
 interface Running {
@@ -145,13 +146,17 @@ export class PoolProviders implements AsyncDisposable {
 
   async #start(wish: Wish): Promise<Running> {
     const { clock, log, starters, distrustOf } = this.#deps
-    const { pool, name, from, port } = wish
+    const { pool, name, from, port, usesTls } = wish
     const lastServers = this.#saved.filter(
       server => server.pool === pool && server.source?.provider === name,
     )
     const scope = new Scope()
     const start = starters[name as keyof Starters] as StartProvider<unknown>
-    const provider = await start(from, { clock, log, pool, port, lastServers, distrustOf }, scope)
+    const provider = await start(
+      from,
+      { clock, log, pool, port, usesTls, lastServers, distrustOf },
+      scope,
+    )
     const last = { servers: lastServers }
     const running: Running = { wish, provider, scope, last, hasAnswered: false, unknown: undefined }
     const onChange = (causes: readonly Cause[]) => {
@@ -216,10 +221,10 @@ export class PoolProviders implements AsyncDisposable {
 }
 
 function wishesIn(pools: BalancerSettings['pools']): Wish[] {
-  return Object.entries(pools).flatMap(([pool, { from, port }]) =>
+  return Object.entries(pools).flatMap(([pool, { from, port, server_tls }]) =>
     Object.entries<unknown>(from ?? {})
       .filter(([name, value]) => name !== 'ring' && value !== undefined)
-      .map(([name, value]) => ({ pool, name, from: value, port })),
+      .map(([name, value]) => ({ pool, name, from: value, port, usesTls: Boolean(server_tls) })),
   )
 }
 

@@ -74,6 +74,8 @@ export interface PoolContext {
   readonly pool: string
   /** The port of servers that name none. */
   readonly port: number
+  /** True if HAProxy speaks TLS to the pool's servers. */
+  readonly usesTls: boolean
   /** The provider's last list for this pool, perhaps of an earlier agent. */
   readonly lastServers: readonly WantedServer[]
   /** Says why root must not obey a file. Undefined: it may. Can take some milliseconds. */

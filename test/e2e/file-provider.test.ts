@@ -114,6 +114,7 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   const load = loadOn(tier)
 
   await expect(apply({ file: '../*.json' })).rejects.toThrow(/must be one file/)
+  await expect(apply({ file: '../a.yml' })).rejects.toThrow(/YAML is not supported/)
   await expect(apply({ file: '../a.json' })).rejects.toThrow(/a.json: it does not exist/)
   await untilWarning(balancer, /a.json: it does not exist/)
   expect(await askMany(tier.site)).toEqual(['member'])

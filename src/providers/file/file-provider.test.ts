@@ -32,6 +32,7 @@ function start(path: string, scope: Scope, more: Partial<PoolContext> = {}): Pro
     pool: 'web',
     port: 3000,
     lastServers: [],
+    usesTls: false,
     distrustOf: () => undefined,
   }
   return startFileProvider(path, { ...context, ...more }, scope)

@@ -134,11 +134,11 @@ class FileProvider implements Provider {
 
   /** @returns the targets, or why the file cannot be used */
   #targetsIn(text: string): Targets | string {
-    const { clock, port, distrustOf } = this.#context
+    const { clock, port, usesTls, distrustOf } = this.#context
     if (this.#last?.text === text && clock.nowMs() < this.#last.dueMs) return this.#last.found
     const distrust = distrustOf(this.#path)
     const dueMs = distrust === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + DISTRUST_MS
-    this.#last = { text, found: distrust ?? readTargets(text, port), dueMs }
+    this.#last = { text, found: distrust ?? readTargets(text, port, usesTls), dueMs }
     return this.#last.found
   }
 

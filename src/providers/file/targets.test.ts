@@ -100,3 +100,21 @@ test('each target and each label of any file is used or named', () => {
     }),
   )
 })
+
+test('a target whose __scheme__ is not that of the pool gets no requests', () => {
+  const text = JSON.stringify(
+    ['http', 'https'].map((__scheme__, index) => ({
+      targets: [`10.0.0.${index + 1}`],
+      labels: { __scheme__ },
+    })),
+  )
+  for (const [usesTls, used] of [
+    [false, '10.0.0.1'],
+    [true, '10.0.0.2'],
+  ] as const)
+    expect(readTargets(text, 80, usesTls)).toMatchObject({
+      targets: [{ host: used }],
+      refused: [expect.stringContaining('server_tls')],
+      ignored: [],
+    })
+})

@@ -9,7 +9,7 @@ export interface Target {
   readonly weight: number
 }
 
-/** Each target and each label of a file is in one of these three lists, or it is the label `weight`. */
+/** Each target and each label of a file is in one of these three lists, or it is the label `weight` or `__scheme__`. */
 export interface Targets {
   readonly targets: readonly Target[]
   /** Says for each invalid target what is wrong with it. */
@@ -32,19 +32,24 @@ const HOST_NAME = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*(?!(?:\d+|0x[\da-f]*)\.?$)\
 
 /**
  * @param defaultPort for targets without a port
+ * @param usesTls whether the pool has `server_tls`. A target whose label `__scheme__` differs is refused
  * @returns the targets, or what is wrong with the text as a whole
  */
-export function readTargets(text: string, defaultPort: number): Targets | string {
+export function readTargets(text: string, defaultPort: number, usesTls = false): Targets | string {
   const groups = groupsIn(text.trim()) // `trim` also removes a byte order mark
   if (typeof groups === 'string') return groups
   const targets: Target[] = []
   const refused: string[] = []
   const ignored = new Set<string>()
   for (const group of groups) {
-    const { weight = 1, ...otherLabels } = group.labels ?? {}
+    const poolScheme = usesTls ? 'https' : 'http'
+    const { weight = 1, __scheme__: scheme = poolScheme, ...otherLabels } = group.labels ?? {}
     for (const label of Object.keys(otherLabels)) ignored.add(`label ${quoted(label)}`)
     for (const written of group.targets ?? []) {
-      const target = readTarget(written, weight, defaultPort)
+      const target =
+        scheme === poolScheme
+          ? readTarget(written, weight, defaultPort)
+          : `has the __scheme__ ${quoted(scheme)}, but the pool speaks ${poolScheme}; see its setting server_tls`
       if (typeof target === 'string') refused.push(`${quoted(written)} ${target}`)
       else targets.push(target)
     }
