@@ -51,7 +51,7 @@ test.each([
 test('the label weight is used, and all other labels are named', () => {
   expect(
     read(
-      { targets: ['a'], labels: { weight: '0', job: 'web', __scheme__: 'https' } },
+      { targets: ['a'], labels: { weight: '0', job: 'web', env: 'prod' } },
       { targets: ['b'], labels: { weight: 256, job: 'web' } },
       { targets: ['c'], labels: { weight: '257' } },
       { targets: null, labels: null },
@@ -62,7 +62,7 @@ test('the label weight is used, and all other labels are named', () => {
       { host: 'b', port: 3000, weight: 256 },
     ],
     refused: ['"c" has the weight "257", which is not 0 to 256'],
-    ignored: ['label "job"', 'label "__scheme__"'],
+    ignored: ['label "job"', 'label "env"'],
   })
 })
 
