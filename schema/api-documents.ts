@@ -168,7 +168,7 @@ function jsonSchemaOf(schema: z.ZodType, io: 'input' | 'output'): Schema {
   return made
 }
 
-/** As `input`, an object allows more fields. So a client that checks answers survives a later version. */
+/** In the mode `input`, an object allows more fields. So a client that checks answers survives a later version. */
 function answerSchemas(): Record<string, Schema> {
   const names = z.registry<{ id: string }>()
   for (const [id, schema] of Object.entries(answers).sort(([a], [b]) => (a < b ? -1 : 1)))

@@ -50,7 +50,7 @@ export type Handlers = {
   ) => ResultOf<E> | Promise<ResultOf<E>>
 }
 
-/** What the servers need of an agent that has started. */
+/** The things that the servers need of an agent that has started. */
 export interface ApiBackend {
   /** The name of this node. */
   readonly node: string
@@ -63,7 +63,7 @@ export interface ApiBackend {
   readonly handlers: Partial<Handlers>
 }
 
-/** What a server knows about the sender of a request. */
+/** The facts that a server has about the sender of a request. */
 export interface Sender {
   /** The address of another agent. Undefined for all other callers. */
   readonly ip?: string | undefined

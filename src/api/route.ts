@@ -2,7 +2,7 @@ import type * as z from 'zod'
 import type * as answers from './answers/index.ts'
 
 /**
- * Who sends a request. `socket`: a local user who can open the agent's unix socket. A role: the holder
+ * The sender of a request. `socket`: a local user who can open the agent's unix socket. A role: the holder
  * of such a key from `muster dashboard`. `link`: the holder of a link's code. `ring`: another agent,
  * with the ring key or the balancer key. `balancer`: another agent, with the balancer key.
  */
@@ -40,6 +40,6 @@ export interface Route {
 export interface Audit {
   /** The same request on the command line: the words before and after the name of the server or service. */
   readonly command: readonly [before: string, after?: string]
-  /** What the handler writes to the journal itself: only what it has `begun`, or all that it has `tried`. */
+  /** The handler writes to the journal itself: only what it has `begun`, or all that it has `tried`. */
   readonly handlerRecords: 'begun' | 'tried'
 }

@@ -3,7 +3,7 @@ export interface LogLine {
   /** Unix time. */
   readonly atMs: number
   readonly text: string
-  /** As in syslog (RFC 5424): 3 is an error, 7 is for debugging. Absent: 6, information. */
+  /** The severity of syslog (RFC 5424): 3 is an error, 7 is for debugging. Absent: 6, information. */
   readonly severity?: number
 }
 

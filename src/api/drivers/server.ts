@@ -15,7 +15,7 @@ interface ApiConfig {
   readonly socketPath: string
 }
 
-/** What each of the three servers needs. */
+/** The things that each of the three servers needs. */
 export interface ApiDeps {
   readonly log: Log
   /** Returns undefined while the agent starts. */

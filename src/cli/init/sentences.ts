@@ -4,7 +4,7 @@ import type { PortHolder } from './host.ts'
 
 /** Why `muster init` writes nothing. */
 export type InitProblem = MessageOf<typeof PROBLEMS>
-/** What the user should know after `muster init`. */
+/** Things that the user should know after `muster init`. */
 export type Note = MessageOf<typeof NOTES>
 
 /** Each code of a table, with the fields that its sentence takes. */
