@@ -35,7 +35,7 @@ for command in 'keys --list' 'keys --rotate' 'tags -set role=balancer' 'event de
   apply 'plan --diff' rollback dashboard history 'logs web' monitor info 'template --data' 'init --force --run id' agent; do
   refused "$denied" "timeout 20 muster $command"
 done
-refused "$denied|refused" 'muster serf keys -list'
+refused 'Nothing was sent' 'muster serf keys -list'
 refused 'ECONNREFUSED|refused' 'muster keys --list -rpc-addr 127.0.0.1:7373'
 refused 'denied|Failed to connect to bus' 'systemctl restart muster'
 refused 'permissions' 'journalctl -u muster'
