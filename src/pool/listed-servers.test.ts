@@ -52,6 +52,30 @@ test('a pool without the ring drains a server that its list lacks, although this
   expect(reasonsAt(30_001, [listed(1)])).toEqual(['ready listed'])
 })
 
+test('a balancer that has never joined removes a dead server of its last agent, but never empties the pool', () => {
+  const { table } = poolWith([1, 2], { hasRing: true, unread: undefined })
+  const container = { ...listed(1), source: { provider: 'docker' } }
+  const keptAt = (nowMs: number, servers: readonly WantedServer[]) => {
+    table.update(servers, new Map(), nowMs)
+    table.observe(({ wanted: { ip, port } }) => {
+      return {
+        ip,
+        port,
+        weight: 1,
+        admin: 'ready',
+        isUp: ip === container.ip,
+        isChecked: true,
+        sessions: 0,
+      }
+    }, nowMs)
+    return table
+      .decide({ nowMs, joinedAtMs: undefined, drainTimeoutMs: 30_000 })
+      .servers.map(({ wanted }) => wanted.ip)
+  }
+  expect(keptAt(1, [])).toEqual(['10.0.0.1', '10.0.0.2'])
+  expect(keptAt(2, [container])).toEqual(['10.0.0.1'])
+})
+
 test("HAProxy's servers stay as long as a list of their pool has not been read", () => {
   const { reasonsAt } = poolWith([1, 2], { hasRing: true, unread: 'servers.json' }, 0)
   expect(reasonsAt(3_600_000, [listed(1)])).toEqual(['ready listed', 'ready unclaimed-unread'])

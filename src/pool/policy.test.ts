@@ -20,6 +20,7 @@ const at: DecisionContext = {
   newOwner: undefined,
   othersServing: 1,
   stayingServing: 1,
+  announcedServing: 0,
   unreadList: undefined,
   hasSuccessor: false,
   pauseUntilMs: undefined,

@@ -15,6 +15,8 @@ export interface DecisionContext {
   readonly othersServing: number
   /** Number of servers in the pool that take traffic, and are not `unlisted`. */
   readonly stayingServing: number
+  /** Number of servers in the pool that take traffic, and that a provider announces now. */
+  readonly announcedServing: number
   /** A list of the pool that has not been read yet. */
   readonly unreadList: string | undefined
   /** The member has another server in the pool, which will take traffic soon. */
@@ -138,9 +140,9 @@ function dead(code: 'failed-down' | 'failed-silent' | 'failed-unproven' | 'conta
 }
 
 /**
- * Decides about a server in HAProxy that no member announces. It stays at least until this agent
- * has joined the cluster and read the pool's lists. If members have announced less than half of HAProxy's servers, the
- * cluster may be split. Then the server stays while its checks pass. After a break a stranger may
+ * Decides about a server in HAProxy that no member announces. It waits until this agent has joined the
+ * ring and read the pool's lists. If members have announced less than half of HAProxy's servers, the
+ * ring may be split. Then the server stays while its checks pass. After a break a stranger may
  * have its address, so it goes at once.
  */
 function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): Decision {
@@ -149,10 +151,12 @@ function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): De
   // A server that was drained when this agent started counts as not proven. It stays drained.
   const state = server.isProven ? 'ready' : 'drain'
   if (unreadList !== undefined) return keep(state, { code: 'unclaimed-unread', list: unreadList })
-  if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })
   const { downSinceMs, lastDownMs = Number.NEGATIVE_INFINITY, livenessSinceMs } = server
-  if (downSinceMs !== undefined || lastDownMs >= livenessSinceMs)
+  const hadBreak = downSinceMs !== undefined || lastDownMs >= livenessSinceMs
+  // Before the first join, this host's own network may be down. That must not empty the pool.
+  if (hadBreak && (joinedAtMs !== undefined || context.announcedServing > 0))
     return drainAndRemove(server, context, 'unclaimed-leaves')
+  if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })
   const sinceMs = wasMemberKnown ? livenessSinceMs : halfClaimedAtMs
   if (sinceMs === undefined) return keep(state, { code: 'unclaimed-unknown' })
   const dueMs = Math.max(joinedAtMs, sinceMs) + PATIENCE_MS

@@ -142,6 +142,7 @@ export class ServerTable {
       server =>
         isServing(server) && server.liveness !== 'unlisted' && server.wanted.state !== 'draining',
     )
+    const announced = this.#count(server => isServing(server) && server.liveness === 'alive')
     const pausesLeftByPool = this.#pausesMax()
     const removed: Server[] = []
     let recheckAtMs = Number.POSITIVE_INFINITY
@@ -155,6 +156,7 @@ export class ServerTable {
         newOwner: owner === name ? undefined : owner,
         othersServing: (serving.get(pool) ?? 0) - (wasServing ? 1 : 0),
         stayingServing: staying.get(pool) ?? 0,
+        announcedServing: announced.get(pool) ?? 0,
         unreadList: this.lists.get(pool)?.unread,
         hasSuccessor: membersWithNewServers.has(poolMemberKey(server)),
         wasMemberKnown: !this.#neverClaimedKeys.has(server.key),
