@@ -9,7 +9,7 @@ import * as params from './params.ts'
 import type { Route } from './route.ts'
 
 const EVENTS_WAIT_MS_MAX = 30_000
-/** Shorter than the time limit of a request that another agent passes on. */
+/** Another agent may pass the request on. This wait must end before that agent's time limit. */
 const LOGS_WAIT_MS_MAX = 5_000
 /** 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
 const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
@@ -20,7 +20,9 @@ const RECORDS_MAX = 1_000
 const KEY_USER_CHARACTERS_MAX = 64
 const DEPLOY_TEXT_CHARACTERS_MAX = 200
 
-const user = params.optionalText.describe('Who gives the command, for the history.')
+const user = params.optionalText.describe(
+  'The person who gives the command. The history records the name.',
+)
 const service = params.text.describe('The name of a service.')
 const server = params.text.describe('The name of a member or a server, or an address.')
 const pool = params.filter.describe('Default: all pools of the server.')
@@ -87,7 +89,7 @@ export const ROUTES = {
       last: params
         .wholeNumber(z.int().min(0).max(LINES_MAX, `at most ${LINES_MAX}`))
         .optional()
-        .describe('Begins with the newest lines, at most so many. Default: with the oldest line.'),
+        .describe('Returns only this many of the newest lines. Default: begins with the oldest line.'),
       wait: params
         .wait(LOGS_WAIT_MS_MAX)
         .describe(
@@ -101,9 +103,9 @@ export const ROUTES = {
     summary: 'Returns records of the journal, or the pools at a past time.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
-      what: params.subject.describe('Only what concerns this name or address.'),
+      what: params.subject.describe('Only records about this name or address.'),
       at: params.time.describe(
-        'Asks for the pools at this time, not for records. Only `what` counts beside it.',
+        'Asks for the pools at this time, not for records. Then all parameters except `what` are ignored.',
       ),
       since: params.time.describe('Only records from this time on.'),
       until: params.time.describe('Only records up to this time.'),
@@ -116,7 +118,7 @@ export const ROUTES = {
             .max(RECORDS_MAX),
         )
         .optional()
-        .describe('At most so many records.'),
+        .describe('The maximum number of records.'),
       after: params
         .wholeNumber()
         .optional()
@@ -220,7 +222,7 @@ export const ROUTES = {
     answer: 'RolloutReport',
   },
   'POST /v1/reject': {
-    summary: 'Takes the running version of a service out of traffic. The next restart ends that.',
+    summary: 'Takes the running version of a service out of traffic until its next restart.',
     rights: ['socket', 'ring'],
     query: z.object({ service, user }),
     answer: 'RejectBegun',
@@ -242,7 +244,7 @@ export const ROUTES = {
     rights: ['socket', 'ring'],
     query: z.object({
       id: releaseId,
-      after: params.wholeNumber().optional().describe('Leaves out so many lines.'),
+      after: params.wholeNumber().optional().describe('The number of first lines to leave out.'),
     }),
     answer: 'ReleaseReport',
   },
@@ -265,7 +267,7 @@ export const ROUTES = {
           z.int().min(1, 'at least 1').max(HOSTS_AT_ONCE_MAX, `at most ${HOSTS_AT_ONCE_MAX}`),
         )
         .optional()
-        .describe('So many hosts restart at a time, after the first. Default: 1.'),
+        .describe('The number of hosts that restart together, after the first host. Default: 1.'),
       release: z
         .enum(['always', 'never'], 'takes always or never')
         .optional()
@@ -274,12 +276,15 @@ export const ROUTES = {
     answer: 'DeployBegun',
   },
   'GET /v1/deploy': {
-    summary: 'Tells how far a deploy is that this agent runs, or has run.',
+    summary: 'Returns the progress of a deploy. Only the agent that has started the deploy knows it.',
     rights: ['socket', 'ring'], // it has the output of the release, as `GET /v1/release` has
     query: z.object({
       service,
       id: params.optionalText.describe('Default: the newest deploy of the service.'),
-      after: params.wholeNumber().optional().describe('Leaves out so many events. Default: all.'),
+      after: params
+        .wholeNumber()
+        .optional()
+        .describe('The number of first events to leave out. Default: all.'),
       wait: params.wait(DEPLOY_WAIT_MS_MAX).describe('With `after`: how long to wait for news, in ms.'),
     }),
     answer: 'DeployReport',
@@ -305,8 +310,10 @@ export const ROUTES = {
         stoppedBy: optionalDeployText.describe(
           'The person who has stopped the deploy, perhaps on another balancer.',
         ),
-        problem: optionalDeployText.describe('Why it has failed.'),
-        skipsRelease: params.flag.describe('The command that finishes it needs `--no-release`.'),
+        problem: optionalDeployText.describe('The reason why the deploy has failed.'),
+        skipsRelease: params.flag.describe(
+          'The command that finishes the deploy needs `--no-release`.',
+        ),
         end: z.enum(DEPLOY_ENDS).optional().describe('As in the answer of `GET /v1/deploy`.'),
       })
       .refine(({ done, total }) => done <= total, { path: ['done'], error: 'at most total' }),

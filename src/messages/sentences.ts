@@ -17,7 +17,7 @@ const OTHER_KEY =
 const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
-/** Why a server or service has its state, why a drain was refused, and warnings. */
+/** Explains the states of servers and services, refused drains, and warnings. */
 export const REASONS: Sentences<CodedMessage, 'code'> = {
   new: 'new',
   announced: 'announced ready',

@@ -135,7 +135,7 @@ test('restart --everywhere also restarts a host that comes back meanwhile', asyn
   expect((await run()).stderr).toMatch(/web-1: ready[^]*web-2: ready\n$/)
 })
 
-test('Ctrl-C while the first host is watched does not say that its restart goes on', async () => {
+test('after Ctrl-C in the watch of the first host, the command does not say that this host still restarts', async () => {
   let asked = 0
   const { run, untilTold } = await standUp({
     'GET /v1/rollout': () => (++asked === 1 ? READY : deferred().promise),
@@ -199,7 +199,7 @@ test('a command after the end of a deploy starts a new one, and prints the hosts
   expect(restarted).toHaveLength(6)
 })
 
-test('Ctrl-C in a command that only follows a deploy does not stop it, and --stop does without a balancer', async () => {
+test('Ctrl-C does not stop the deploy of another command; --stop stops it, even without a balancer', async () => {
   let isReady = false
   const { run, socket, untilTold, restarted, history } = await standUp({
     'GET /v1/rollout': () => (isReady ? READY : STARTING),
@@ -247,7 +247,7 @@ test('a command that waits for another deploy starts nothing if an operator stop
   expect(restarted).toEqual(['web-1'])
 })
 
-test('a release that its host refuses is an error of the command, and nothing is restarted', async () => {
+test('if a host refuses the release, the command fails and restarts nothing', async () => {
   const refuse = () => Promise.reject(new RefusedError('the release of web still runs'))
   const { run, restarted } = await standUp({ ...WITH_RELEASE, 'POST /v1/release': refuse })
   await expect(run()).rejects.toThrow(new RefusedError('the release of web still runs'))
@@ -272,7 +272,7 @@ test('if the agent is stopped, the command and the history say how far the deplo
   )
 })
 
-test('the next agent writes once into the history how far the deploy of a killed agent came', async () => {
+test('after an agent was killed, the next agent records the progress of its deploy, and only once', async () => {
   const { agent, startAgent, socket, path, restarted, history } = await standUp(HANGS_AT_SECOND)
   await apiRequest(socket, 'POST /v1/deploy', { id: 'a', service: 'web' })
   await until(() => restarted.includes('web-2'))
@@ -288,7 +288,7 @@ test('the next agent writes once into the history how far the deploy of a killed
   expect(restarted).toEqual(['web-1', 'web-2'])
 })
 
-test('a damaged file of deploys keeps no deploy from running', async () => {
+test('a deploy runs even if the file of earlier deploys is damaged', async () => {
   const { agent, startAgent, path, run } = await standUp()
   await agent.end()
   writeFileSync(path, '[{"id":1}]')
