@@ -307,17 +307,25 @@ test('a certificate comes into force although the disk is full, and another file
   await authority.point(NAME, [1])
   const [own, state] = [join(tier.directory, 'own.pem'), join(tier.directory, 'lb-1/s')]
   await makeCertificate(own, 'other.example.test')
-  await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)
+  // The certificates have a disk of their own. Otherwise, any file that the agent replaces can make room for them.
+  const certificates = `${state}/certificates`
+  for (const path of [state, certificates])
+    await tier.exec('sh', '-c', `mkdir -p ${path} && mount -t tmpfs -o size=4m,mode=700 tmpfs ${path}`)
+  const fillers = [`${certificates}/full`, `${state}/full`]
   authority.beforeAnswer = async path => {
     if (path.startsWith('/certZ'))
-      await tier.exec('sh', '-c', `: >${own}; cat /dev/zero >${state}/full || :`)
+      await tier.exec(
+        'sh',
+        '-c',
+        `: >${own}; for f in ${fillers.join(' ')}; do cat /dev/zero >>$f; done || :`,
+      )
   }
   const balancer = startBalancer(tier, authority, 1, { tls: { certificates: own } })
   await untilServed(tier.ip(1), await authority.root())
   expect((await untilProblem(balancer, 'acme-disk')).reason).toMatch(/is valid until .*no space left/)
-  await tier.exec('rm', `${state}/full`)
+  await tier.exec('rm', ...fillers)
   await eventually(
-    () => tier.exec('head', '-1', `${state}/certificates/${NAME}.pem`),
+    () => tier.exec('head', '-1', `${certificates}/${NAME}.pem`),
     line => line.startsWith('# authority'),
   )
   expect(authority.orders).toBe(1)
