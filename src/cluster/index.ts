@@ -15,7 +15,7 @@ export {
   type PeerQueries,
   peerQueries,
 } from './peers/queries.ts'
-export { balancersIn, otherBalancers } from './tags/balancers.ts'
+export { balancersIn, hostsOf, otherBalancers } from './tags/balancers.ts'
 export {
   type Endpoint,
   isHostLocal,
@@ -24,6 +24,7 @@ export {
   serverName,
 } from './tags/endpoints.ts'
 export { assertTagsFit, NodeTags } from './tags/node-tags.ts'
+export { balancerViewIn, downTags, peerOf, sharesIn, shareTags, wantedTags } from './tags/scale.ts'
 export {
   isBalancer,
   isContainerAgent,

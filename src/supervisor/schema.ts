@@ -13,8 +13,9 @@ import {
   settings,
   text,
 } from '../base/schema.ts'
-
-import { containerKeys, pairs } from './container-schema.ts'
+import { HOST_REPLICAS_MAX } from '../placement/index.ts'
+import { type ServiceScale, serviceScale } from '../placement/schema.ts'
+import { containerKeys, isWritable, pairs } from './container-schema.ts'
 import { hasClosedQuotes } from './words.ts'
 
 export const SIGNALS = [
@@ -95,8 +96,6 @@ const restart = section({
 })
 
 const argv = z.array(textWithoutNul).min(1)
-
-const REPLICAS_MAX = 200
 
 const finish = settings({
   command: argv.describe(
@@ -197,10 +196,16 @@ export const service = settings({
   replicas: z
     .int('takes a whole number')
     .min(1)
-    .max(REPLICAS_MAX)
-    .default(1)
+    .max(HOST_REPLICAS_MAX)
+    .optional()
     .describe(
-      'The number of instances on this host. They are called `web`, `web-2`, `web-3` … Needs an image, or `port: auto`.',
+      'The number of instances on this host. They are called `web`, `web-2`, `web-3` … Needs an image, or `port: auto`. Default 1.',
+    ),
+  scale: serviceScale
+    .optional()
+    .describe(
+      'The number of replicas in the whole ring, shared by the hosts that have this service ([scaling.md](scaling.md)). ' +
+        '`3`: exactly three. With `min` and `max`, the number follows the traffic.',
     ),
 }).transform((given, context) => {
   const report = (key: string[], message: string) => context.issues.push(conflict(key, message))
@@ -226,7 +231,10 @@ export const service = settings({
   }
   const hasFixedPort =
     image === undefined ? port !== 'auto' : ports.some(mapping => mapping.outside !== undefined)
-  if (given.replicas > 1 && hasFixedPort)
+  const { replicas = 1, scale } = given
+  if (scale !== undefined)
+    for (const problem of scaleProblems({ ...given, scale })) report(['scale'], problem)
+  if (replicas > 1 && hasFixedPort)
     report(
       ['replicas'],
       image === undefined
@@ -240,7 +248,31 @@ export const service = settings({
   if (given.ready !== undefined && (fd ?? healthcheck) === undefined && !hasPort)
     report(['ready'], 'needs a "port", here or in the service')
   const env = { ...environment, ...given.env }
-  return { ...given, command, env, ready: given.ready ?? ready.parse({}) }
+  return { ...given, command, env, replicas, ready: given.ready ?? ready.parse({}) }
 })
 
 export type ServiceSettings = z.output<typeof service>
+
+function scaleProblems(given: {
+  readonly scale: ServiceScale
+  readonly replicas?: number | undefined
+  readonly pool?: string | undefined
+  readonly volumes?: readonly string[] | undefined
+}): string[] {
+  const { scale, replicas, pool, volumes = [] } = given
+  const problems = volumes
+    .filter(isWritable)
+    .map(
+      volume =>
+        `replicas move between hosts, and would leave the data in ${volume} behind. Add ":ro" to the volume, or use "replicas" instead`,
+    )
+  if (replicas !== undefined)
+    problems.push(
+      '"scale" is the number in the whole ring, and "replicas" the number on this host. Write only one of them',
+    )
+  if (pool === undefined && scale.min < scale.max)
+    problems.push(
+      `a service without a "pool" has no traffic to follow. Write one number, such as "scale: ${scale.max}"`,
+    )
+  return problems
+}

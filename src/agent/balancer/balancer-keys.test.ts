@@ -33,6 +33,11 @@ const OWN = [
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',
   'pools.<name>.outliers',
+  'pools.<name>.scale.min',
+  'pools.<name>.scale.max',
+  'pools.<name>.scale.down_after',
+  'pools.<name>.scale.concurrency',
+  'pools.<name>.scale.command',
 ]
 
 /** For each key of `balancer` a value that is not the default, and what else it takes. */

@@ -2,8 +2,8 @@
 import { type Clock, deferred, type Log, messageOf } from '../../base/index.ts'
 import { decodeJson, encodeJson, INVALID, type JsonField } from '../../codec/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { balancersIn, otherBalancers } from '../tags/balancers.ts'
-import { BALANCER_ROLE } from '../tags/tags.ts'
+import { balancersIn, hostsOf } from '../tags/balancers.ts'
+import { BALANCER_ROLE, shareTag, type Tags } from '../tags/tags.ts'
 
 /** Muster's queries begin with this, as Serf's own begin with `_serf_`. */
 const PREFIX = '_muster_'
@@ -43,6 +43,12 @@ export interface PeerQueries {
     call: Call<Request, Answer>,
     request: NoInfer<Request>,
   ): Promise<Map<string, Answer>>
+  /** Like `askBalancers`, but asks the alive hosts that have `scale` for a service. */
+  askHosts<Request, Answer>(
+    call: Call<Request, Answer>,
+    service: string,
+    request: NoInfer<Request>,
+  ): Promise<Map<string, Answer>>
   /** Asks the first `NODES_ASKED_MAX` nodes. Never throws. */
   askNodes<Request, Answer>(
     call: Call<Request, Answer>,
@@ -68,11 +74,15 @@ interface QueryDeps {
 
 /** Asks and answers through the Serf queries of `deps.serf`. */
 export function peerQueries(deps: QueryDeps): PeerQueries {
+  const { serf } = deps
   return {
-    askBalancers: (call, request) => askBalancers(deps.serf, call, request),
+    askBalancers: (call, request) =>
+      askByTags(serf, call, request, { role: `^${BALANCER_ROLE}$` }, () => balancersIn(serf)),
+    askHosts: (call, service, request) =>
+      askByTags(serf, call, request, { [shareTag(service)]: '.' }, () => hostsOf(serf, service)),
     askNodes: (call, nodes, request) => askNodes(deps, call, nodes.slice(0, NODES_ASKED_MAX), request),
     answer: (call, answer) =>
-      deps.serf.onEvent(event => {
+      serf.onEvent(event => {
         if (event.kind !== 'query' || event.name !== PREFIX + call.name) return
         const request = decode(call.request, event.payload)
         if (request === INVALID) return
@@ -88,21 +98,24 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
 }
 
-async function askBalancers<Request, Answer>(
+/** @param expected returns the alive members that have these tags */
+async function askByTags<Request, Answer>(
   serf: Engine,
   call: Call<Request, Answer>,
   request: Request,
+  tags: Tags,
+  expected: () => readonly string[],
 ): Promise<Map<string, Answer>> {
-  const filters = { tags: { role: `^${BALANCER_ROLE}$` } }
+  const directTo = expected().filter(name => name !== serf.local().name)
   const responders = new Set<string>()
   const answers = new Map<string, Answer>()
-  const query = { ...queryOf(call, request), filters, directTo: otherBalancers(serf) }
+  const query = { ...queryOf(call, request), filters: { tags }, directTo }
   for await (const { kind, from, payload } of await serf.query(query)) {
     if (kind === 'ack') continue
     responders.add(from)
     const answer = decode(call.answer, payload)
     if (answer !== INVALID) answers.set(from, answer)
-    if (balancersIn(serf).every(name => responders.has(name))) break
+    if (expected().every(name => responders.has(name))) break
   }
   return answers
 }

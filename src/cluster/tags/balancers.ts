@@ -1,5 +1,5 @@
 import type { Engine } from '../../serf/index.ts'
-import { isBalancer } from './tags.ts'
+import { isBalancer, scaledServicesIn } from './tags.ts'
 
 /** Returns the names of all alive balancers. This node can be one of them. */
 export function balancersIn(serf: Pick<Engine, 'members'>): string[] {
@@ -13,4 +13,13 @@ export function balancersIn(serf: Pick<Engine, 'members'>): string[] {
 export function otherBalancers(serf: Pick<Engine, 'members' | 'local'>): string[] {
   const self = serf.local().name
   return balancersIn(serf).filter(name => name !== self)
+}
+
+/** Returns the names of the alive members that have `scale` for this service, or for any. This node can be one of them. */
+export function hostsOf(serf: Pick<Engine, 'members'>, service?: string): string[] {
+  const isWanted = (name: string) => service === undefined || name === service
+  return serf
+    .members()
+    .filter(member => member.status === 'alive' && scaledServicesIn(member.tags).some(isWanted))
+    .map(member => member.name)
 }

@@ -9,7 +9,7 @@ import {
   type Supervisor,
 } from '../../supervisor/index.ts'
 import type { TagsFile } from '../drivers/tags-file.ts'
-import { otherBalancers } from './balancers.ts'
+import { hostsOf, otherBalancers } from './balancers.ts'
 import { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, shortenPoolTag } from './endpoints.ts'
 import { CONTAINER_TAG, poolTag, ROUTES_TAG, type Tags } from './tags.ts'
 
@@ -42,6 +42,9 @@ export class NodeTags {
   /** Ready servers in containers that others have started. */
   #containers: readonly ServiceEndpoint[] = []
   #routes: string | undefined
+  /** The tags about replicas, by the part of the agent that has set them. */
+  readonly #scaleTags = new Map<string, Tags>()
+  #announcedScaleJson = '{}'
   #serf: Engine | undefined
   #announcedJson = ''
   #hasWarned = false
@@ -107,6 +110,15 @@ export class NodeTags {
     void this.announce()
   }
 
+  /**
+   * Replaces the tags that one part of the agent has made with `scale.ts`. A change also goes directly to
+   * the hosts that share replicas, because gossip is slow when all have news.
+   */
+  setScaleTags(part: string, tags: Tags): void {
+    this.#scaleTags.set(part, tags)
+    void this.announce()
+  }
+
   /** Announces a service as draining until a restart gives it another `Instance.id`. */
   drain(service: string, instanceId: string): void {
     this.#draining.set(service, instanceId)
@@ -141,7 +153,8 @@ export class NodeTags {
     const running = supervisor.services().flatMap(({ endpoint }) => endpoint ?? [])
     const all = [...running, ...endpointsOf(this.#specs), ...this.#containers]
     const poolTags = new Set(all.map(({ pool }) => poolTag(pool)))
-    const ownTags = Object.fromEntries(Object.entries(tags).filter(([key]) => !poolTags.has(key)))
+    const isOwn = (key: string) => !poolTags.has(key) && !Object.hasOwn(this.#allScaleTags(), key)
+    const ownTags = Object.fromEntries(Object.entries(tags).filter(([key]) => isOwn(key)))
     assertTagsFit(ownTags, this.#specs)
     if (!isDeepStrictEqual(ownTags, this.#ownTags)) await file?.write(ownTags)
     this.#ownTags = ownTags
@@ -157,8 +170,15 @@ export class NodeTags {
     const text = JSON.stringify(tags)
     if (this.#serf === undefined || text === this.#announcedJson) return
     this.#announcedJson = text
+    const scaleJson = JSON.stringify(this.#allScaleTags())
+    const self = this.#serf.local().name
+    const hosts =
+      scaleJson === this.#announcedScaleJson ? [] : hostsOf(this.#serf).filter(name => name !== self)
+    this.#announcedScaleJson = scaleJson
     try {
-      await this.#serf.setTags(tags, { directTo: otherBalancers(this.#serf) })
+      await this.#serf.setTags(tags, {
+        directTo: [...new Set([...otherBalancers(this.#serf), ...hosts])],
+      })
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, 'the new tags are spreading slowly')
     }
@@ -175,13 +195,19 @@ export class NodeTags {
 
   #tagsWithoutPools(): Tags {
     const endsServers = this.#deps.isMainOfContainer === true && endpointsOf(this.#specs).length > 0
-    if (this.#routes === undefined && !endsServers) return this.#ownTags
+    const withScale = { ...this.#ownTags, ...this.#allScaleTags() }
+    const needed = doFit(withScale) ? withScale : this.#ownTags
+    if (this.#routes === undefined && !endsServers) return needed
     const tags = {
-      ...this.#ownTags,
+      ...needed,
       ...(this.#routes !== undefined && { [ROUTES_TAG]: this.#routes }),
       ...(endsServers && { [CONTAINER_TAG]: '1' }),
     }
-    return this.#doFitWith(tags, []) ? tags : this.#ownTags
+    return this.#doFitWith(tags, []) ? tags : needed
+  }
+
+  #allScaleTags(): Tags {
+    return Object.assign({}, ...this.#scaleTags.values()) as Tags
   }
 
   /** Services come first. Containers are left out if the tags would be too long. */

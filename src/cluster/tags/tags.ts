@@ -12,7 +12,12 @@ export const ROUTES_TAG = 'muster.routes'
 /** The agent is the main process of a container, so its services end with it. */
 export const CONTAINER_TAG = 'muster.container'
 
+/** A balancer's numbers of replicas, and the hosts that it has lost. `scale.ts` reads the values. */
+export const WANTED_TAG = 'muster.wanted'
+export const DOWN_TAG = 'muster.down'
+
 const POOL_PREFIX = 'pool.'
+const SHARE_PREFIX = 'scale.'
 
 export function isBalancer(tags: Tags): boolean {
   return tags['role'] === BALANCER_ROLE
@@ -37,6 +42,17 @@ export function poolsIn(tags: Tags): string[] {
 /** Returns the pools whose tag is empty, because no service for them is ready. */
 export function unreadyPoolsIn(tags: Tags): string[] {
   return poolsIn(tags).filter(pool => tags[poolTag(pool)] === '')
+}
+
+/** Returns the key of the tag for a host's share of a service's replicas, such as `scale.web`. */
+export function shareTag(service: string): string {
+  return SHARE_PREFIX + service
+}
+
+/** Returns the member's services that have `scale`. The names are not checked. */
+export function scaledServicesIn(tags: Tags): string[] {
+  const keys = Object.keys(tags).filter(key => key.startsWith(SHARE_PREFIX))
+  return keys.map(key => key.slice(SHARE_PREFIX.length))
 }
 
 /** True for a member that announces one server as Serf users do it. Any tag of a pool ends that. */

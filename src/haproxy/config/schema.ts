@@ -19,6 +19,7 @@ import {
   orNull,
   unquotedPath,
 } from '../../base/schema.ts'
+import { poolScale } from '../../placement/schema.ts'
 import { from } from '../../pool/schema.ts'
 import { SECTIONS } from './sections.ts'
 
@@ -155,6 +156,9 @@ const pool = settings({
     .describe(
       'Operators cannot take servers out of traffic if fewer than this would remain. 0: no limit.',
     ),
+  scale: orNull(poolScale).describe(
+    'Lets a command run as many servers as the traffic needs ([scaling.md](scaling.md)).',
+  ),
   outliers: flag
     .default(true)
     .describe('Servers that are much slower than the others get less traffic.'),

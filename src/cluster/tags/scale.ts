@@ -1,0 +1,110 @@
+/** The tags by which hosts share the replicas of a service, and balancers say how many they want. */
+import { createHash } from 'node:crypto'
+import {
+  type BalancerView,
+  HOST_REPLICAS_MAX,
+  OBSTACLES,
+  type Peer,
+  REPLICAS_MAX,
+  type Share,
+} from '../../placement/index.ts'
+import { isPoolName } from '../../pool/index.ts'
+import type { SerfMember } from '../../serf/index.ts'
+import { DOWN_TAG, isBalancer, scaledServicesIn, shareTag, type Tags, WANTED_TAG } from './tags.ts'
+
+/** A number is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
+const NUMBERS = {
+  min: ['a', REPLICAS_MAX],
+  max: ['b', REPLICAS_MAX],
+  number: ['n', REPLICAS_MAX],
+  serving: ['r', HOST_REPLICAS_MAX],
+  starting: ['s', HOST_REPLICAS_MAX],
+  room: ['f', HOST_REPLICAS_MAX],
+  deploy: ['d', 2 ** 32],
+} as const
+const FLAGS = { isEmptied: 'E', isOutdated: 'O' } as const
+const OBSTACLE = 'x'
+
+/** More lost hosts do not fit into the tag. The others are replaced when gossip has noticed them. */
+const DOWN_HOSTS_MAX = 16
+const HASH_LENGTH = 3
+
+/** Returns a tag such as `scale.web=a3b12n5r2f9@`. The pool follows the `@`, unless it has the service's name. */
+export function shareTags(service: string, share: Share): Tags {
+  const numbers = keysOf(NUMBERS).map(key => (share[key] > 0 ? `${NUMBERS[key][0]}${share[key]}` : ''))
+  const flags = keysOf(FLAGS).map(key => (share[key] ? FLAGS[key] : ''))
+  const obstacle = share.obstacle === undefined ? '' : OBSTACLE + OBSTACLES.indexOf(share.obstacle)
+  const pool = share.pool === undefined ? '' : `@${share.pool === service ? '' : share.pool}`
+  return { [shareTag(service)]: [...numbers, ...flags, obstacle, pool].join('') || 'a0' }
+}
+
+/** Returns a member's shares by the name of their service. Leaves out tags that are not valid. */
+export function sharesIn(tags: Tags): Map<string, Share> {
+  return new Map(
+    scaledServicesIn(tags).flatMap(service => {
+      const share = readShare(service, tags[shareTag(service)] ?? '')
+      return share === undefined ? [] : [[service, share] as const]
+    }),
+  )
+}
+
+function readShare(service: string, value: string): Share | undefined {
+  const [, fields, ownPool] = /^((?:[A-Za-z]\d{0,10})+)(?:@(.*))?$/.exec(value) ?? []
+  const pool = ownPool === '' ? service : ownPool
+  if (fields === undefined || !isPoolName(service) || !isPoolName(pool ?? service)) return undefined
+  const byLetter = new Map(
+    [...fields.matchAll(/(\D)(\d*)/g)].map(([, key, digits]) => [key, Number(digits)]),
+  )
+  const numbers = mapValues(NUMBERS, ([letter]) => byLetter.get(letter) ?? 0)
+  if (keysOf(NUMBERS).some(key => numbers[key] > NUMBERS[key][1]) || numbers.max < numbers.min)
+    return undefined
+  const flags = mapValues(FLAGS, letter => byLetter.has(letter))
+  return { ...numbers, ...flags, obstacle: OBSTACLES[byLetter.get(OBSTACLE) ?? -1], pool }
+}
+
+/** Returns a balancer's tag such as `muster.wanted=web:5,api:2`. @param wanted by pool */
+export function wantedTags(wanted: ReadonlyMap<string, number>): Tags {
+  const value = [...wanted].map(([pool, number]) => `${pool}:${number}`).join(',')
+  return value === '' ? {} : { [WANTED_TAG]: value }
+}
+
+/** Returns a balancer's tag for the hosts whose servers are all down. It has short hashes, because names are long. */
+export function downTags(hosts: readonly string[]): Tags {
+  const hashes = hosts.toSorted().slice(0, DOWN_HOSTS_MAX).map(hashOf)
+  return hashes.length === 0 ? {} : { [DOWN_TAG]: hashes.join(',') }
+}
+
+/** Returns undefined if the member is no balancer. */
+export function balancerViewIn(tags: Tags): BalancerView | undefined {
+  if (!isBalancer(tags)) return undefined
+  const entries = [...(tags[WANTED_TAG] ?? '').matchAll(/(?:^|,)([\w-]+):(\d+)(?=,|$)/g)]
+  const down = tags[DOWN_TAG]?.split(',')
+  return {
+    wanted: new Map(
+      entries.map(([, pool = '', number]) => [pool, Math.min(Number(number), REPLICAS_MAX)]),
+    ),
+    isDown: host => down?.includes(hashOf(host)) === true,
+  }
+}
+
+/** Returns a member as placement sees it. */
+export function peerOf({ name, status, tags }: SerfMember): Peer {
+  return {
+    name,
+    status: status === 'alive' || status === 'failed' ? status : 'left',
+    shares: sharesIn(tags),
+    balancer: balancerViewIn(tags),
+  }
+}
+
+function hashOf(host: string): string {
+  return createHash('sha256').update(host).digest('base64url').slice(0, HASH_LENGTH)
+}
+
+function keysOf<T extends object>(table: T): (keyof T)[] {
+  return Object.keys(table) as (keyof T)[]
+}
+
+function mapValues<T extends object, V>(table: T, map: (value: T[keyof T]) => V): Record<keyof T, V> {
+  return Object.fromEntries(keysOf(table).map(key => [key, map(table[key])])) as Record<keyof T, V>
+}

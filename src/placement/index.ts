@@ -1,0 +1,18 @@
+/**
+ * placement: decides which replicas this host starts or stops, so that the ring has the wanted number.
+ * There is no leader: each host decides only for itself. Pure; the simulator runs the same code.
+ */
+export {
+  type BalancerView,
+  type Cause,
+  type Effect,
+  HOST_REPLICAS_MAX,
+  type Obstacle,
+  OBSTACLES,
+  type OwnService,
+  type Peer,
+  type Replica,
+  REPLICAS_MAX,
+  type Share,
+  type World,
+} from './world.ts'

@@ -1,0 +1,108 @@
+/** The things that placement decides by, and what it asks for. */
+
+/** The highest number of replicas of one service, in the ring and on one host. */
+export const REPLICAS_MAX = 1_000
+export const HOST_REPLICAS_MAX = 200
+
+/** Why a host starts no more replicas of a service. */
+export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail'] as const
+export type Obstacle = (typeof OBSTACLES)[number]
+
+/** What a host tells the ring about one of its services. `cluster/tags/scale.ts` writes it into a tag. */
+export interface Share {
+  /** The limits in this host's settings. */
+  readonly min: number
+  readonly max: number
+  /** Undefined for a worker. */
+  readonly pool: string | undefined
+  /** The number in force, as this host knows it. */
+  readonly number: number
+  /** The replicas that are ready, and not draining. */
+  readonly serving: number
+  /** The replicas that are starting, and are counted on. */
+  readonly starting: number
+  /** How many more replicas the host can start now. */
+  readonly room: number
+  /** Set if `room` is 0. */
+  readonly obstacle: Obstacle | undefined
+  /** The host is drained, or is leaving. Its replicas serve until they are replaced. */
+  readonly isEmptied: boolean
+  /** The host has missed a deploy. */
+  readonly isOutdated: boolean
+  /** The number of the last complete deploy that the host has heard of. 0: none. */
+  readonly deploy: number
+}
+
+/** Another member of the ring. */
+export interface Peer {
+  readonly name: string
+  /** By gossip. A suspected member is still alive. */
+  readonly status: 'alive' | 'failed' | 'left'
+  /** By the name of the service. */
+  readonly shares: ReadonlyMap<string, Share>
+  /** Undefined if the member is no balancer. */
+  readonly balancer: BalancerView | undefined
+}
+
+/** What a balancer tells the ring. */
+export interface BalancerView {
+  /** The number of replicas that the traffic needs, by pool. */
+  readonly wanted: ReadonlyMap<string, number>
+  /** True if the host has servers on this balancer, and all are down. Can be true for a wrong host. */
+  isDown(host: string): boolean
+}
+
+/** A replica on this host. */
+export interface Replica {
+  /** `web`, `web-2` … */
+  readonly name: string
+  /**
+   * `restarting`: the replica has crashed or could not start, and the supervisor tries again.
+   * `failed`: that has happened again and again. `stopping`: it is being drained or stopped.
+   */
+  readonly state: 'starting' | 'serving' | 'restarting' | 'failed' | 'stopping'
+}
+
+/** A service with `scale` on this host. */
+export interface OwnService
+  extends Pick<
+    Share,
+    'min' | 'max' | 'pool' | 'room' | 'obstacle' | 'isEmptied' | 'isOutdated' | 'deploy'
+  > {
+  readonly name: string
+  /** The number from `muster scale`. It beats the limits and the traffic. */
+  readonly override: number | undefined
+  /** A start that takes longer is no longer counted on. */
+  readonly startMsMax: number
+  readonly replicas: readonly Replica[]
+}
+
+/** All that this host knows at one moment. */
+export interface World {
+  readonly self: string
+  readonly services: readonly OwnService[]
+  /** Undefined if this host is no balancer. */
+  readonly balancer: BalancerView | undefined
+  readonly peers: readonly Peer[]
+  /** False if this host has no join list and has never known a member. Then it waits for nobody. */
+  readonly expectsPeers: boolean
+}
+
+/** Why a replica starts or stops. */
+export type Cause =
+  | { readonly code: 'too-few' | 'too-many'; readonly number: number }
+  | { readonly code: 'host-lost' | 'host-emptied' | 'host-outdated'; readonly host: string }
+  | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' }
+
+export type Effect =
+  /** The next `World` must have one more replica, in the state `starting`. */
+  | { readonly kind: 'start'; readonly service: string; readonly cause: Cause }
+  /** Drains the replica if it serves. In the next `World` it must be `stopping`, or gone. */
+  | { readonly kind: 'stop'; readonly service: string; readonly replica: string; readonly cause: Cause }
+  /** Asks hosts directly for their share as it is now. Each answer goes to `Placement.answered`. */
+  | {
+      readonly kind: 'ask'
+      readonly id: number
+      readonly service: string
+      readonly hosts: readonly string[]
+    }
