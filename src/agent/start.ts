@@ -27,6 +27,7 @@ import {
   findContainers,
 } from './components/labels.ts'
 import { createAgent } from './components/lifecycle.ts'
+import { keepOverrides } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import {
   endWithMainService,
@@ -61,6 +62,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
 
   // The node.
   const node = await startGossip(host, journalWriter, supervisor, tags)
+  const overrides = await keepOverrides(node)
   const docker = await createDockerProvider(node, containers)
   const providers = await startProviders(node, [docker])
   const balancer = await startBalancer(node, { dashboard, providers })
@@ -71,7 +73,12 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
 
   // The parts that change and explain a running node.
   const services = manageServices(node, { balancing, containers })
-  const configuring = await manageConfiguration(node, config, { ...balancer, services, handlers })
+  const configuring = await manageConfiguration(node, config, {
+    ...balancer,
+    services,
+    handlers,
+    overrides,
+  })
   const drains = manageDrains(node, balancing)
   const deploys = await manageDeploys(node)
   const agent = createAgent(node, { services, configuring })

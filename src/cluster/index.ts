@@ -24,6 +24,13 @@ export {
   serverName,
 } from './tags/endpoints.ts'
 export { assertTagsFit, NodeTags } from './tags/node-tags.ts'
+export {
+  formatOverrides,
+  type Override,
+  overridesIn,
+  overrideTags,
+  parseOverrides,
+} from './tags/overrides.ts'
 export { balancerViewIn, downTags, peerOf, sharesIn, shareTags, wantedTags } from './tags/scale.ts'
 export {
   isBalancer,

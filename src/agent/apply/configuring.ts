@@ -14,6 +14,7 @@ import {
   type Warning,
 } from '../../messages/index.ts'
 import { type EventHandlers, parseHandler } from '../../handlers/index.ts'
+import { type Overrides, scaledNamesIn } from '../../scaling/index.ts'
 import type { HostServices } from '../services/services.ts'
 import type { Generations } from './generations.ts'
 import { keyWarnings, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'
@@ -45,6 +46,7 @@ interface ConfiguringDeps {
   readonly services: HostServices
   readonly handlers: EventHandlers
   readonly tags: NodeTags
+  readonly overrides?: Overrides
 }
 
 const EMPTY_BALANCER_PLAN = {
@@ -249,6 +251,7 @@ export class Configuring {
     services.change(next.services, ownTags)
     const { balancer } = this.#inForce // adding or removing a balancer needs a restart
     this.#inForce = { ...next, balancer: balancer && (next.balancer ?? balancer) }
+    this.#deps.overrides?.configure(scaledNamesIn(this.#inForce))
     handlers.replace(next.event_handlers.map(parseHandler))
     await tags.set(ownTags)
     await saveFiles(next)

@@ -1,5 +1,6 @@
 import { type AgentConfig, saveLastGood } from '../../config/index.ts'
 import type { EventHandlers } from '../../handlers/index.ts'
+import type { Overrides } from '../../scaling/index.ts'
 import { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { BalancerParts } from './balancer.ts'
@@ -13,7 +14,7 @@ import { startWatching } from '../apply/watching.ts'
 export async function manageConfiguration(
   node: NewNode,
   loaded: AgentConfig,
-  parts: BalancerParts & { services: HostServices; handlers: EventHandlers },
+  parts: BalancerParts & { services: HostServices; handlers: EventHandlers; overrides: Overrides },
 ): Promise<Configuring> {
   const saveFiles = (applied: AgentConfig) => saveLastGood(applied, node.log)
   await saveFiles(loaded)

@@ -15,6 +15,8 @@ export const CONTAINER_TAG = 'muster.container'
 /** A balancer's numbers of replicas, and the hosts that it has lost. `scale.ts` reads the values. */
 export const WANTED_TAG = 'muster.wanted'
 export const DOWN_TAG = 'muster.down'
+/** The numbers that operators have set with `muster scale`. `overrides.ts` reads the value. */
+export const OVERRIDES_TAG = 'muster.set'
 
 const POOL_PREFIX = 'pool.'
 const SHARE_PREFIX = 'scale.'

@@ -1,0 +1,2 @@
+/** scaling: says how many replicas the traffic needs, or an operator wants. */
+export { Overrides, scaledNamesIn } from './overrides.ts'
