@@ -9,6 +9,8 @@ const ROOT = resolve(import.meta.dirname, '../..')
 export const MUSTER = join(ROOT, 'bin/muster')
 /** The sample application, which has sessions. */
 export const WEBAPP = join(ROOT, 'dist/webapp.js')
+/** An application with worker slots, which needs almost no processor. */
+export const WORKERS_APP = join(ROOT, 'dist/workers-app.js')
 /** An application without sessions, which starts faster. */
 export const PLAIN_WEBAPP = join(ROOT, 'lab/harness/plain-webapp.mjs')
 

@@ -9,3 +9,8 @@ test('the rate does not depend on the ticks, and at most one second of a stall i
   expect(pace.take(9996 + 60_000)).toBeLessThanOrEqual(334)
   expect(pace.take(0)).toBe(0)
 })
+
+test('a factor lets the rate rise and fall', () => {
+  const pace = new Pace(10, 0)
+  expect([pace.take(1000, 8), pace.take(2000, 0), pace.take(3000)]).toEqual([80, 0, 10])
+})

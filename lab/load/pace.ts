@@ -20,9 +20,12 @@ export class Pace {
     this.#lastMs = nowMs
   }
 
-  /** Returns how many requests to send now. */
-  take(nowMs: number): number {
-    this.#due += Math.min(CATCH_UP_MS_MAX, Math.max(0, nowMs - this.#lastMs)) * this.#perMs
+  /**
+   * Returns how many requests to send now.
+   * @param factor multiplies the rate since the last call
+   */
+  take(nowMs: number, factor = 1): number {
+    this.#due += Math.min(CATCH_UP_MS_MAX, Math.max(0, nowMs - this.#lastMs)) * this.#perMs * factor
     this.#lastMs = nowMs
     const count = Math.floor(this.#due + 1e-9) // the sum of fractions can be slightly below a whole number
     this.#due -= count

@@ -28,6 +28,8 @@ export function startLoad(
  * `processLag`, and `slowOwn` in the statistics, tell whether this process was too slow.
  */
 export class Load implements AsyncDisposable {
+  /** Multiplies all rates. Change it to let the traffic rise or fall. */
+  rateFactor = 1
   readonly #clock: Clock
   readonly #log: RequestLog
   readonly #lagMeter: LagMeter
@@ -162,7 +164,7 @@ export class Load implements AsyncDisposable {
     this.#lagMeter.tick(nowMs)
     this.#sockets?.tick()
     for (const [kind, pace] of this.#paces) {
-      for (let count = pace.take(nowMs); count > 0; count--) {
+      for (let count = pace.take(nowMs, this.rateFactor); count > 0; count--) {
         if (kind === 'websocket') this.#sockets?.send()
         else this.#http.send(kind)
       }
