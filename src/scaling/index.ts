@@ -1,2 +1,7 @@
-/** scaling: says how many replicas the traffic needs, or an operator wants. */
+/**
+ * scaling: says how many replicas the traffic needs, or an operator wants. The number rises at once and falls
+ * slowly. It does not run away when more replicas do not help. The rule is pure; the simulator runs it, too.
+ */
+export type { Demand, DemandReason, DemandTrouble } from './demand.ts'
 export { Overrides, scaledNamesIn } from './overrides.ts'
+export { type Advice, type RuleSettings, ScalingRule, type Second } from './rule.ts'

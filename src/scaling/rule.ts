@@ -1,0 +1,217 @@
+/**
+ * The rule: replicas = request rate × measured cost of a request, plus 10 %. Up at once, down slowly.
+ * docs/decisions/0027 has the reasons.
+ */
+import { sumOf } from '../base/index.ts'
+import type { Demand, DemandReason, DemandTrouble } from './demand.ts'
+import { Peaks } from './peaks.ts'
+
+export interface RuleSettings {
+  readonly min: number
+  readonly max: number
+  readonly downAfterMs: number
+  /** The requests that a replica works on at once. Undefined if only its processor limits it. */
+  readonly concurrency: number | undefined
+}
+
+/** One second of a pool, on all balancers and hosts together. */
+export interface Second {
+  /** Requests that have begun, have got a good answer, and have failed. */
+  readonly arrived: number
+  readonly good: number
+  readonly failed: number
+  /** Requests without a complete answer, also those that wait. Without tunnels. */
+  readonly inFlight: number
+  /** Requests that are known to wait for a busy replica. Default 0. */
+  readonly queued?: number
+  /** Open WebSockets. They cost nothing, but keep the last replica. Default 0. */
+  readonly tunnels?: number
+  /** The replicas that serve. */
+  readonly ready: number
+  /** Their processor time, in replicas: one that uses all its cores counts as 1. Undefined if not measured. */
+  readonly cpu: number | undefined
+  /** The time in which they have waited for a processor, in the same unit. Default 0. */
+  readonly cpuWait?: number
+  /** True if the replicas wait for a processor on every host that could take one more. */
+  readonly areHostsBusy?: boolean
+  readonly isDeploying?: boolean
+}
+
+export type Advice = Omit<Demand, 'pool' | 'service'>
+
+/** Arrivals show a rise at once, and its size. Processor time stops at 100 %. */
+const RATE_SECONDS = 5
+const FULL_SECONDS = 10
+/** One sample of the requests in flight is noisy. */
+const COST_SECONDS = 60
+/** Small, because the highest rate of `down_after` adds room where the traffic is rough. */
+const SPARE = 1.1
+/** A need must be this far below a whole number before a replica goes. Else a need of about 3.0 would flap. */
+const FALL_MARGIN = 1.05
+const FULL_SHARE = 0.9
+const IDLE_SHARE = 0.7
+/** A trial may double the replicas. It has helped if replicas and answers have both grown by half. */
+const TRIAL = { growthMax: 2, gainMin: 1.5 }
+const WAIT_SECONDS = 10
+
+type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'cpu' | 'busy', number>
+
+/** Counters cannot tell heavier requests from a full database. One doubling can. */
+interface Trial {
+  readonly ready: number
+  /** Good answers a second, before more replicas came. */
+  good: number
+  seconds: number
+  /** The time for which more replicas have served without a gain. */
+  secondsInVain: number
+}
+
+/** The rule for one pool. It has no clock: each call of `step` is one second. */
+export class ScalingRule {
+  /** The newest is last. */
+  #samples: readonly Sample[] = []
+  /** The cost of a request is `busy / good`, in seconds of a replica. Old seconds fade. */
+  readonly #cost = { busy: 0, good: 0 }
+  #trial: Trial | undefined
+  readonly #peaks = new Peaks()
+  #wanted = 0
+  #waitSeconds = 0
+  /** The requests in flight when they began to pile up. */
+  #pileStart: number | undefined
+
+  /** Takes a number as if the traffic had needed it just now. */
+  raiseTo(replicas: number): void {
+    this.#peaks.add(replicas)
+    this.#wanted = Math.max(this.#wanted, replicas)
+  }
+
+  step(second: Second, settings: RuleSettings): Advice {
+    const sample = sampleOf(second, settings)
+    this.#samples = [...this.#samples, sample].slice(-FULL_SECONDS)
+    const mean = meanOf(this.#samples, RATE_SECONDS)
+    const isFull = second.ready > 0 && this.#wasFull()
+    const isFailing = mean.failed > mean.good
+    const isDeploying = second.isDeploying === true
+    const isMeasured = second.cpu !== undefined || settings.concurrency !== undefined
+    // An overload, an outage or a deploy must not change the cost.
+    if (isMeasured && !isFull && !isFailing && !isDeploying) this.#learnCost(sample)
+    const isStrained = isFull || second.areHostsBusy === true
+    if (isDeploying || (!isStrained && !isFailing)) this.#trial = undefined
+    else if (isStrained) this.#continueTrial(mean, second.ready)
+
+    const need = this.#needOf(mean, second, isFull)
+    const inUse = second.arrived + second.inFlight + (second.tunnels ?? 0) > 0 ? 1 : 0
+    if (!isFailing && !isDeploying) this.#peaks.age(settings.downAfterMs)
+    // In a deploy, only an overload raises the number.
+    const rise = isDeploying && !isFull ? 0 : Math.ceil(need)
+    this.#peaks.add(Math.max(inUse, Math.min(settings.max, Math.ceil(need * FALL_MARGIN))))
+    const kept = Math.min(this.#wanted, this.#peaks.highest())
+    const { min, max } = settings
+    this.#wanted = Math.min(max, Math.max(min, inUse, rise, kept))
+
+    this.#waitSeconds = this.#doRequestsWait(mean, second, settings) ? this.#waitSeconds + 1 : 0
+    const troubles = this.#troubles(mean, second, settings, isFull)
+    const held = isDeploying ? 'deploy' : isFailing ? 'failing' : undefined
+    const reason = this.#reason(Math.max(need, inUse), settings, held, troubles)
+    const figures = { need, ready: second.ready, requestsPerSecond: mean.arrived }
+    return { min, max, wanted: this.#wanted, ...figures, reason, troubles }
+  }
+
+  #wasFull(): boolean {
+    const { busy, ready } = meanOf(this.#samples, FULL_SECONDS)
+    return this.#samples.length === FULL_SECONDS && busy >= FULL_SHARE * ready
+  }
+
+  /** Seconds without requests do not count. Else a quiet night would be the cost of the first request. */
+  #learnCost({ busy, good, inFlight, ready }: Sample): void {
+    if (ready === 0 || good + inFlight === 0) return
+    this.#cost.busy += busy - this.#cost.busy / COST_SECONDS
+    this.#cost.good += good - this.#cost.good / COST_SECONDS
+  }
+
+  #continueTrial(mean: Sample, ready: number): void {
+    const last = this.#trial
+    const hasGrown = last !== undefined && mean.ready >= TRIAL.gainMin * last.ready
+    const hasHelped = hasGrown && mean.good > mean.arrived / 2 && mean.good >= TRIAL.gainMin * last.good
+    const trial =
+      last === undefined || hasHelped ? { ready, good: 1, seconds: 0, secondsInVain: 0 } : last
+    if (++trial.seconds <= RATE_SECONDS) trial.good = Math.max(1, mean.good)
+    if (trial === last && mean.ready >= TRIAL.growthMax * trial.ready) trial.secondsInVain++
+    this.#trial = trial
+  }
+
+  #needOf(mean: Sample, second: Second, isFull: boolean): number {
+    // A failed request may come again. Retries are no demand.
+    const rate = Math.max(0, mean.arrived - mean.failed)
+    const byCost = (SPARE * rate * this.#cost.busy) / Math.max(1, this.#cost.good)
+    // The replicas can do at least what they are doing. In thin traffic the cost is mostly their idle time.
+    const byAnswers =
+      mean.good > 0 ? (SPARE * Math.max(1, mean.ready) * mean.arrived) / mean.good : Number.MAX_VALUE
+    const need = Math.min(byCost, byAnswers)
+    if (this.#trial === undefined) return need
+    const trialMax = TRIAL.growthMax * this.#trial.ready
+    const byTrial = isFull && this.#trial.seconds > RATE_SECONDS && mean.arrived > 0 ? byAnswers : 0
+    // On busy hosts each new replica makes the others wait longer, which would raise the cost without end.
+    const needMax = second.areHostsBusy === true ? Math.max(trialMax, this.#wanted / FALL_MARGIN) : need
+    return Math.max(Math.min(need, needMax), Math.min(byTrial, trialMax))
+  }
+
+  #doRequestsWait(mean: Sample, second: Second, { concurrency }: RuleSettings): boolean {
+    const isCrowded = second.ready > 0 && mean.inFlight > (concurrency ?? 2) * mean.ready
+    // A queue inside a server shows when more requests come than end. It lasts until the pile is gone.
+    if (!isCrowded || mean.inFlight < (this.#pileStart ?? 0)) this.#pileStart = undefined
+    else if (mean.arrived > 1.05 * (mean.good + mean.failed)) this.#pileStart ??= mean.inFlight
+    else if (this.#waitSeconds < WAIT_SECONDS) this.#pileStart = undefined
+    if (second.ready > 0 && (second.queued ?? 0) > 0) return true
+    const isLimitKnown = concurrency !== undefined || mean.busy >= FULL_SHARE * mean.ready
+    return isCrowded && (isLimitKnown || this.#pileStart !== undefined)
+  }
+
+  #troubles(mean: Sample, second: Second, settings: RuleSettings, isFull: boolean): DemandTrouble[] {
+    const doWait = this.#waitSeconds >= WAIT_SECONDS
+    const isIdle = second.cpu !== undefined && mean.cpu < IDLE_SHARE * mean.ready
+    if (settings.min === settings.max) return []
+    if (doWait && second.areHostsBusy === true) return ['hosts-busy']
+    if (isFull && (this.#trial?.secondsInVain ?? 0) >= FULL_SECONDS) return ['no-help']
+    if (doWait && second.ready >= settings.max && this.#wanted === settings.max) return ['at-max']
+    return doWait && isIdle && settings.concurrency === undefined ? ['needs-concurrency'] : []
+  }
+
+  #reason(
+    need: number,
+    { min, max, downAfterMs }: RuleSettings,
+    held: 'deploy' | 'failing' | undefined,
+    troubles: readonly DemandTrouble[],
+  ): DemandReason {
+    if (min === max) return { code: 'fixed' }
+    if (this.#wanted === 0) return { code: 'asleep' }
+    if (held !== undefined) return { code: held }
+    if (troubles.includes('no-help')) return { code: 'no-help' }
+    if (need > max) return { code: 'max' }
+    if (this.#wanted === Math.ceil(need)) return { code: 'traffic' }
+    if (this.#wanted === min) return { code: 'min' }
+    const agoMs = this.#peaks.ageMsOf(this.#wanted)
+    return { code: 'earlier-peak', agoMs, fallsInMs: Math.max(0, downAfterMs - agoMs) }
+  }
+}
+
+function sampleOf(second: Second, { concurrency }: RuleSettings): Sample {
+  const { arrived, good, failed, inFlight, ready } = second
+  const cpu = (second.cpu ?? 0) + (second.cpuWait ?? 0)
+  const busy = Math.min(ready, Math.max(cpu, concurrency === undefined ? 0 : inFlight / concurrency))
+  return { arrived, good, failed, inFlight, ready, cpu, busy }
+}
+
+function meanOf(samples: readonly Sample[], seconds: number): Sample {
+  const last = samples.slice(-seconds)
+  const mean = (name: keyof Sample) => sumOf(last, name) / last.length
+  return {
+    arrived: mean('arrived'),
+    good: mean('good'),
+    failed: mean('failed'),
+    inFlight: mean('inFlight'),
+    ready: mean('ready'),
+    cpu: mean('cpu'),
+    busy: mean('busy'),
+  }
+}
