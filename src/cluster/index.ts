@@ -31,13 +31,20 @@ export {
   overrideTags,
   parseOverrides,
 } from './tags/overrides.ts'
-export { balancerViewIn, downTags, peerOf, sharesIn, shareTags, wantedTags } from './tags/scale.ts'
+export {
+  balancerViewIn,
+  downTags,
+  peerOf,
+  sharesIn,
+  shareTags,
+  unreadyPoolsIn,
+  wantedTags,
+} from './tags/scale.ts'
 export {
   isBalancer,
   isContainerAgent,
   mayHaveServers,
   poolsIn,
   routesVersionIn,
-  unreadyPoolsIn,
   usesPortOfPool,
 } from './tags/tags.ts'

@@ -9,7 +9,7 @@ import { shellDirectory } from '../init/host.ts'
 import { askQuestions } from '../init/ask.ts'
 import { assertIsNewHost, CONFIG_FILE, configureHost } from '../init/configure.ts'
 import { balancerCommand, nextCommand } from '../init/next-command.ts'
-import { DEFAULTS, type InitOptions } from '../init/options.ts'
+import { DEFAULTS, defaultPort, type InitOptions, parseScale } from '../init/options.ts'
 import type { Setup } from '../init/plan.ts'
 import { READY_OPTIONS } from '../init/sentences.ts'
 import { waitForStart } from '../init/start.ts'
@@ -33,6 +33,10 @@ export const command: CommandSpec = {
     option(
       '--port <PORT>',
       'the port of the application (default: 3000); auto: it reads the variable PORT',
+    ),
+    option(
+      '--scale <NUMBER>',
+      'the replicas in the whole ring: 3, or 3-12 to follow the traffic; --port is then auto',
     ),
     option('--pool <NAME>', 'the pool of the balancers that gets this server (default: web)'),
     option(
@@ -60,6 +64,7 @@ export const command: CommandSpec = {
   examples: [
     'muster init --balancer --domain example.org',
     "muster init --run 'node app.js' --dir /srv/app --join 10.0.0.1 --key-file ring.key",
+    "muster init --balancer --run 'node app.js' --scale 3-12",
   ],
   connection: 'none',
   run: runInit,
@@ -68,7 +73,7 @@ export const command: CommandSpec = {
 /** The options as they were typed. */
 type TypedOptions = OutputOptions &
   KeyOptions &
-  Partial<Omit<InitOptions, 'port'>> & { readonly port?: string }
+  Partial<Omit<InitOptions, 'port' | 'scale'>> & { readonly port?: string; readonly scale?: string }
 
 /** Writes the configuration, starts the agent, and prints the commands for the next hosts. */
 async function runInit(typed: TypedOptions): Promise<void> {
@@ -103,12 +108,15 @@ async function runInit(typed: TypedOptions): Promise<void> {
 
 /** Asks a person only if no option says what this host does. */
 async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
+  const scale = typed.scale === undefined ? undefined : parseScale(typed.scale)
   const port =
-    typed.port === 'auto' ? 'auto' : (toInteger('port', typed.port, 1, 65_535) ?? DEFAULTS.port)
+    typed.port === 'auto'
+      ? 'auto'
+      : (toInteger('port', typed.port, 1, 65_535) ?? defaultPort({ scale }))
   const dir = resolve(shellDirectory(), typed.dir ?? '.')
   const balancer =
     typed.balancer === true || typed.listen !== undefined || (typed.domain?.length ?? 0) > 0
-  const options = { ...DEFAULTS, ...typed, ...(await givenKeys(typed)), balancer, port, dir }
+  const options = { ...DEFAULTS, ...typed, ...(await givenKeys(typed)), balancer, port, scale, dir }
   if (balancer || options.run !== undefined) return options
   if (process.stdin.isTTY) return { ...options, ...(await askQuestions(options)) }
   if (typed.keyFile === '-' && process.stderr.isTTY) {

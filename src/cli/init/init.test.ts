@@ -24,7 +24,7 @@ import { askQuestions } from './ask.ts'
 import { assertIsNewHost, CONFIG_FILE, configureHost } from './configure.ts'
 import { shellDirectory } from './host.ts'
 import { balancerCommand, nextCommand } from './next-command.ts'
-import { DEFAULTS, type InitOptions } from './options.ts'
+import { DEFAULTS, type InitOptions, parseScale } from './options.ts'
 import { musterYaml } from './muster-yaml.ts'
 import { planInit } from './plan.ts'
 
@@ -83,6 +83,26 @@ test('the options for the readiness check reach the file and the command for the
   expect(nextCommand(setup)).toContain('--ready /up --ready-host example.org --ready-timeout 90s')
   await configure({ ...APP, ready: 'tcp' })
   expect(written().services[0]?.ready).toEqual({ tcp: true })
+})
+
+test('--scale reaches the file and the command for the next host', async () => {
+  const { setup } = await configure({ ...BALANCER, ...APP, scale: parseScale('3-12'), port: 'auto' })
+  expect(written().services[0]?.scale).toMatchObject({ min: 3, max: 12 })
+  expect(nextCommand(setup)).toMatch(/--dir \S+ --scale 3-12 --ready \/up$/)
+
+  const fixed = await configure({ ...BALANCER, ...APP, scale: parseScale('3') })
+  expect(written().services[0]?.scale).toMatchObject({ min: 3, max: 3 })
+  expect(nextCommand(fixed.setup)).toContain('--scale 3 --port 3000')
+  expect(fixed.notes.join()).toContain('each host runs at most one')
+})
+
+test('--scale is refused without an application, and with numbers that cannot be', async () => {
+  await expect(configure({ ...BALANCER, scale: parseScale('3') })).rejects.toThrow(
+    'this host runs none',
+  )
+  await expect(configure({ ...APP, scale: parseScale('3-5000') })).rejects.toThrow('1000')
+  for (const text of ['12-3', '', '3-', '-3', '3..12'])
+    expect(() => parseScale(text)).toThrow('write 3, or 3-12')
 })
 
 test('only the line for a second balancer has the balancer key, and only a balancer keeps it', async () => {

@@ -52,9 +52,16 @@ function serviceSection(setup: Setup, run: string): string {
     user: ${scalar(user)}
     port: ${port} # the application's variable PORT. "auto": a new version starts beside the old one
     pool: ${scalar(pool)} # balancers send it the requests for this pool
-    ready:
+${scaleLine(setup)}    ready:
       ${readyLines(setup).join('\n      ')}
 `
+}
+
+function scaleLine({ scale }: Setup): string {
+  if (scale === undefined) return ''
+  const { min, max } = scale
+  if (min === max) return `    scale: ${min} # replicas in the whole ring\n`
+  return `    scale: { min: ${min}, max: ${max} } # replicas in the whole ring; the number follows the traffic\n`
 }
 
 function readyLines({ ready, readyHost, readyTimeout }: Setup): string[] {

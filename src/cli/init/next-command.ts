@@ -1,5 +1,5 @@
 import { quote } from 'shlex'
-import { DEFAULTS, GOSSIP_PORT } from './options.ts'
+import { DEFAULTS, defaultPort, GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
 
 /**
@@ -7,12 +7,13 @@ import type { Setup } from './plan.ts'
  * @param sudo `sudo ` or nothing
  */
 export function nextCommand(setup: Setup, sudo = ''): string {
-  const { run, dir, port, pool, ready, hasBalancer } = setup
+  const { run, dir, port, pool, ready, scale, hasBalancer } = setup
   const words: string[] = []
   if (!hasBalancer) words.push('--balancer', ...poolOptions(setup))
   else if (run !== undefined) {
     words.push('--run', run, '--dir', dir)
-    if (port !== DEFAULTS.port) words.push('--port', String(port))
+    if (scale !== undefined) words.push('--scale', [...new Set([scale.min, scale.max])].join('-'))
+    if (port !== defaultPort(setup)) words.push('--port', String(port))
     if (pool !== DEFAULTS.pool) words.push('--pool', pool)
     if (ready !== DEFAULTS.ready) words.push('--ready', ready)
     if (setup.readyHost !== undefined) words.push('--ready-host', setup.readyHost)

@@ -1,3 +1,5 @@
+import { UsageError } from '../output/usage-error.ts'
+
 /** The port of gossip, unless another program has it. */
 export const GOSSIP_PORT = 7946
 
@@ -17,6 +19,8 @@ export interface InitOptions {
   readonly dir: string
   /** `auto`: the application listens on the port in its variable PORT. */
   readonly port: number | 'auto'
+  /** The number of the application's replicas in the whole ring. */
+  readonly scale?: { readonly min: number; readonly max: number } | undefined
   /** The pool of the balancers that gets the application's host as a server. */
   readonly pool: string
   /** The path of a page that answers 200 when the application works. `tcp`: an open port is enough. */
@@ -51,4 +55,19 @@ export const DEFAULTS: InitOptions = {
   domain: [],
   join: [],
   force: false,
+}
+
+/** Reads `3-12` or `3`. The schema checks the upper limit. @throws UsageError */
+export function parseScale(text: string): NonNullable<InitOptions['scale']> {
+  const [, min, max = min] = /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(text) ?? []
+  if (min === undefined || Number(max) < Number(min))
+    throw new UsageError(
+      `--scale: "${text}" is not a number or a range; write 3, or 3-12 with the lower number first`,
+    )
+  return { min: Number(min), max: Number(max) }
+}
+
+/** Several replicas on one host need a port each. */
+export function defaultPort({ scale }: Pick<InitOptions, 'scale'>): InitOptions['port'] {
+  return scale === undefined ? DEFAULTS.port : 'auto'
 }

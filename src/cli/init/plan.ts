@@ -104,7 +104,8 @@ function programNotes({ app }: HostFacts): InitPlan['notes'] {
   return app?.paths === undefined ? [] : [{ code: 'other-program', ...app.paths }]
 }
 
-function appProblems({ dir }: Setup, { app }: HostFacts): InitProblem[] {
+function appProblems({ dir, run, scale }: Setup, { app }: HostFacts): InitProblem[] {
+  if (scale !== undefined && run === undefined) return [{ code: 'scale-without-run' }]
   if (app?.problem === undefined) return []
   return [{ code: app.problem, dir, ...app, debianPackage: PACKAGES[app.program] }]
 }
@@ -143,5 +144,7 @@ function notesOn(setup: Setup, { ips, ports, ring }: HostFacts): Note[] {
   if (ring?.state === 'silent') notes.push({ code: 'silent', ...ring })
   if (ring?.state === 'open' && key === undefined) notes.push({ code: 'no-key', ...ring })
   if (setup.balancer && setup.balancerKey === undefined) notes.push({ code: 'no-balancer-key' })
+  if (setup.scale !== undefined && setup.port !== 'auto')
+    notes.push({ code: 'one-per-host', port: setup.port })
   return notes
 }

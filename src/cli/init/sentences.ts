@@ -65,6 +65,8 @@ const PROBLEMS = {
     debianPackage: string | undefined
   }) =>
     say`${program} was not found in ${dir} or in the PATH of services.${ifKnown` To install it: apt install ${debianPackage}.`} If it is in another place, write its whole path`,
+  'scale-without-run':
+    "--scale is a setting of the application, and this host runs none. Add --run 'COMMAND', or give --scale on the hosts that run it",
   'no-ip': 'this host has no address that other hosts can reach. Name one: --bind IP',
   'name-taken': ({ name, ip, freeName }: { name: string; ip: string; freeName: string }) =>
     say`the ring already has a host ${name}, at ${ip}. Choose another name: --name ${freeName}`,
@@ -80,6 +82,8 @@ const NOTES = {
     say`${peer} does not answer, and this host keeps trying. An agent must run there, and firewalls must let gossip through: port 7946, TCP and UDP`,
   'other-program': ({ own, service }: { own: string; service: string }) =>
     say`your shell finds ${own}, but the application will run with ${service}. To use yours, set the whole PATH in \`env\` of the service in muster.yaml`,
+  'one-per-host': ({ port }: { port: number }) =>
+    say`only one replica can have port ${port}, so each host runs at most one. If the application reads the variable PORT, write "port: auto" in muster.yaml`,
   'other-port': ({ process, gossipPort }: { process: string; gossipPort: number }) =>
     say`${process} uses the port of gossip, as Docker Swarm does. So Muster uses port ${gossipPort} on this host`,
   'several-ips': ({ bind, others }: { bind: string; others: readonly string[] }) =>

@@ -10,7 +10,16 @@ import {
 } from '../../placement/index.ts'
 import { isPoolName } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { DOWN_TAG, isBalancer, scaledServicesIn, shareTag, type Tags, WANTED_TAG } from './tags.ts'
+import {
+  DOWN_TAG,
+  poolsIn,
+  poolTag,
+  isBalancer,
+  scaledServicesIn,
+  shareTag,
+  type Tags,
+  WANTED_TAG,
+} from './tags.ts'
 
 /** A number is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
 const NUMBERS = {
@@ -46,6 +55,16 @@ export function sharesIn(tags: Tags): Map<string, Share> {
       return share === undefined ? [] : [[service, share] as const]
     }),
   )
+}
+
+/**
+ * Returns the pools whose tag is empty, because no service for them is ready. A host that shares the replicas
+ * of a pool needs none of its own. It counts only while one starts.
+ */
+export function unreadyPoolsIn(tags: Tags): string[] {
+  const isIdle = (pool: string) =>
+    [...sharesIn(tags).values()].some(share => share.pool === pool && share.starting === 0)
+  return poolsIn(tags).filter(pool => tags[poolTag(pool)] === '' && !isIdle(pool))
 }
 
 function readShare(service: string, value: string): Share | undefined {

@@ -41,11 +41,6 @@ export function poolsIn(tags: Tags): string[] {
   return keys.map(key => key.slice(POOL_PREFIX.length))
 }
 
-/** Returns the pools whose tag is empty, because no service for them is ready. */
-export function unreadyPoolsIn(tags: Tags): string[] {
-  return poolsIn(tags).filter(pool => tags[poolTag(pool)] === '')
-}
-
 /** Returns the key of the tag for a host's share of a service's replicas, such as `scale.web`. */
 export function shareTag(service: string): string {
   return SHARE_PREFIX + service
