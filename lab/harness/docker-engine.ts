@@ -13,6 +13,13 @@ const COMMAND_MS_MAX = 10_000
 const HIDDEN =
   'for d in /etc/docker /opt/containerd /run/docker; do mkdir -p $d; mount -t tmpfs tmpfs $d; done'
 
+/** The command of an engine that keeps all its files in `directory`, and listens on `directory/socket`. */
+export function dockerdCommand(directory: string, ...flags: string[]): string[] {
+  const paths = ['data-root', 'exec-root', 'pidfile'].map(name => `--${name}=${directory}/${name}`)
+  const dockerd = ['dockerd', ...paths, `--host=unix://${directory}/socket`, ...flags]
+  return ['unshare', '-m', 'sh', '-c', `${HIDDEN}; exec "$@"`, 'sh', ...dockerd]
+}
+
 /**
  * A Docker engine for tests, with one small image. Only one can run in a network namespace. Needs root, and the command
  * that `alone.sh` runs.
@@ -38,12 +45,9 @@ export class TestEngine implements AsyncDisposable {
   /** Starts `dockerd`, also again after `kill`. */
   async start(): Promise<void> {
     await this.#exited // Docker 28 does not start while the killed one is a zombie
-    const paths = ['data-root', 'exec-root', 'pidfile'].map(
-      name => `--${name} ${this.directory}/${name}`,
-    )
-    const script = `${HIDDEN}; exec dockerd --live-restore ${paths.join(' ')} -H unix://${this.socket}`
+    const [program = '', ...argv] = dockerdCommand(this.directory, '--live-restore')
     const log = openSync(join(this.directory, 'log'), 'a')
-    const child = spawn('unshare', ['-m', 'sh', '-c', script], {
+    const child = spawn(program, argv, {
       cwd: this.directory,
       stdio: ['ignore', log, log],
     })

@@ -1,6 +1,6 @@
 /**
  * Several hosts on one machine, with cables that can be cut. Each host is a network namespace on
- * two bridges. All of them are inside one outer namespace, which ends with the test, even if the
+ * bridges. All of them are inside one outer namespace, which ends with the test, even if the
  * test is killed.
  *
  * ```
@@ -10,7 +10,7 @@
  * ```
  * A host has one address. Traffic to or from port 7946 uses the cable `gossip`, and all other
  * traffic the cable `data`. So each can be cut alone. Clients run in the test's own process,
- * which has its own cable to host 1.
+ * which reaches host 1 over a third bridge, `client`.
  *
  * Needs root, or `npm test`, which runs the tests in a network that they may change.
  */
@@ -32,26 +32,38 @@ const GOSSIP_TABLE = 77
 
 export type Cable = 'data' | 'gossip'
 export const CABLES: readonly Cable[] = ['data', 'gossip']
+const BRIDGES = [...CABLES, 'client'] as const
+type Bridge = (typeof BRIDGES)[number]
 
 export class Hosts implements TierHosts {
   readonly #n: number
+  readonly #hosts: readonly number[]
+  readonly #sites: readonly number[]
   readonly #namespace: Namespace
   readonly #directory = mkdtempSync(join(tmpdir(), 'hosts-'))
 
-  private constructor(n: number, namespace: Namespace) {
+  private constructor(
+    n: number,
+    hosts: readonly number[],
+    sites: readonly number[],
+    namespace: Namespace,
+  ) {
+    this.#sites = sites
     this.#n = n
+    this.#hosts = hosts
     this.#namespace = namespace
   }
 
   /**
-   * Host `h` is 10.77.n.h, where n differs from test to test. Clients reach host 1 as 10.78.n.1.
+   * Host `h` is 10.77.n.h, where n differs from test to test. Clients reach it as 10.78.n.h.
    * @param hosts the numbers of the hosts, 1 to 250. Host 1 is required
+   * @param sites the hosts that clients can reach
    * @throws when this process may not change its network. Nothing is left behind then
    */
-  static async open(hosts: readonly number[]): Promise<Hosts> {
-    const opened = new Hosts(freshNumber(), await Namespace.open({ ownNetwork: true }))
+  static async open(hosts: readonly number[], sites: readonly number[] = [1]): Promise<Hosts> {
+    const opened = new Hosts(freshNumber(), hosts, sites, await Namespace.open({ ownNetwork: true }))
     try {
-      await opened.#lay(hosts)
+      await opened.#lay()
     } catch (error) {
       await opened[Symbol.asyncDispose]()
       throw new Error('no network of several hosts; it needs root, or to be run by npm test', {
@@ -66,7 +78,26 @@ export class Hosts implements TierHosts {
   }
 
   get siteIp(): string {
-    return `10.78.${this.#n}.1`
+    return this.siteIpOf(1)
+  }
+
+  /** The address of a host for clients in the test's own process. */
+  siteIpOf(host: number): string {
+    return `10.78.${this.#n}.${host}`
+  }
+
+  /** The file of a host's network namespace, as the test's own process can open it. */
+  networkFile(host: number): string {
+    return `/proc/${this.#namespace.pid}/root${this.#netOf(host)}`
+  }
+
+  /** Gives a host a new network, as after a boot: it knows no connection, and has no firewall rule. */
+  async renew(host: number): Promise<void> {
+    await this.#onBridge([
+      ...this.#bridgesOf(host).map(bridge => `ip link del ${bridge}${host}`),
+      `umount --lazy ${this.#netOf(host)}`,
+      ...this.#hostLines(host),
+    ])
   }
 
   enter(host: number): readonly string[] {
@@ -111,21 +142,17 @@ export class Hosts implements TierHosts {
     rmSync(this.#directory, { recursive: true, force: true })
   }
 
-  async #lay(hosts: readonly number[]): Promise<void> {
+  async #lay(): Promise<void> {
     await this.#onBridge([
       'ip link set lo up',
       'echo 0 > /proc/sys/net/bridge/bridge-nf-call-iptables 2>/dev/null || true', // the file is absent without br_netfilter
-      ...CABLES.map(cable => `ip link add ${cable} up type bridge forward_delay 0 mcast_snooping 0`),
-      ...hosts.flatMap(host => this.#hostLines(host)),
-      ...hosts.map(host => this.#withinHost(host, this.#insideLines(host, hosts))),
+      ...BRIDGES.map(bridge => `ip link add ${bridge} up type bridge forward_delay 0 mcast_snooping 0`),
+      ...this.#hosts.flatMap(host => this.#hostLines(host)),
     ])
-    const pair = ['type', 'veth', 'peer', 'name', 'client', 'netns', String(this.#namespace.pid)]
+    const pair = ['type', 'veth', 'peer', 'name', 'test', 'netns', String(this.#namespace.pid)]
     await run(programPath('ip'), ['link', 'add', this.clientCable, ...pair])
-    await this.#onBridge([
-      `ip link set client netns ${this.#netOf(1)}`,
-      this.#withinHost(1, [`ip addr add ${this.siteIp}/30 dev client`, 'ip link set client up']),
-    ])
-    await run(programPath('ip'), ['addr', 'add', `10.78.${this.#n}.2/30`, 'dev', this.clientCable])
+    await this.#onBridge(['ip link set test master client up'])
+    await run(programPath('ip'), ['addr', 'add', `${this.siteIpOf(254)}/24`, 'dev', this.clientCable])
     await run(programPath('ip'), ['link', 'set', this.clientCable, 'up'])
   }
 
@@ -136,10 +163,11 @@ export class Hosts implements TierHosts {
     const net = this.#netOf(host)
     return [
       `: > ${net} && unshare --net=${net} ip link set lo up`,
-      ...CABLES.flatMap(cable => [
-        `ip link add ${cable}${host} type veth peer name ${cable} address ${macOf(cable, host)} netns ${net}`,
-        `ip link set ${cable}${host} master ${cable} up`,
+      ...this.#bridgesOf(host).flatMap(bridge => [
+        `ip link add ${bridge}${host} type veth peer name ${bridge} address ${macOf(bridge, host)} netns ${net}`,
+        `ip link set ${bridge}${host} master ${bridge} up`,
       ]),
+      this.#withinHost(host, this.#insideLines(host)),
     ]
   }
 
@@ -147,14 +175,17 @@ export class Hosts implements TierHosts {
    * Lines that run inside a host. Neighbours are entered by hand, so that a healed cable works
    * at once.
    */
-  #insideLines(host: number, hosts: readonly number[]): string[] {
-    const neighbours = hosts.filter(other => other !== host)
+  #insideLines(host: number): string[] {
+    const neighbours = this.#hosts.filter(other => other !== host)
     return [
       'echo 0 > /proc/sys/net/ipv4/conf/all/rp_filter', // gossip arrives on one interface, and answers leave on another
       'echo 1 > /proc/sys/net/ipv4/tcp_orphan_retries', // or connections of killed processes keep the network for minutes
       ...CABLES.map(
         cable => `echo 0 > /proc/sys/net/ipv4/conf/${cable}/rp_filter && ip link set ${cable} up`,
       ),
+      ...(this.#sites.includes(host)
+        ? [`ip addr add ${this.siteIpOf(host)}/24 dev client`, 'ip link set client up']
+        : []),
       `ip addr add ${this.ip(host)}/24 dev data`,
       `ip route add 10.77.${this.#n}.0/24 dev gossip src ${this.ip(host)} table ${GOSSIP_TABLE}`,
       ...['sport', 'dport'].map(
@@ -167,6 +198,10 @@ export class Hosts implements TierHosts {
         ),
       ),
     ]
+  }
+
+  #bridgesOf(host: number): readonly Bridge[] {
+    return this.#sites.includes(host) ? BRIDGES : CABLES
   }
 
   #delivery(cable: Cable, host: number, to: 'on' | 'off'): string {
@@ -193,6 +228,6 @@ export class Hosts implements TierHosts {
 }
 
 /** A locally administered address for each cable and host. */
-function macOf(cable: Cable, host: number): string {
-  return `02:77:00:00:${cable === 'data' ? '00' : '01'}:${host.toString(16).padStart(2, '0')}`
+function macOf(bridge: Bridge, host: number): string {
+  return `02:77:00:00:0${BRIDGES.indexOf(bridge)}:${host.toString(16).padStart(2, '0')}`
 }

@@ -1,6 +1,7 @@
 /** The hosts of a test: process namespaces that end with the test, and the addresses in them. */
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { readdirSync, readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { programPath } from './programs.ts'
 
@@ -41,6 +42,13 @@ export function freshNumber(): number {
   return worker * 64 + (used++ % 64)
 }
 
+interface NamespaceOptions {
+  /** Adds a network namespace, which is empty. */
+  readonly ownNetwork?: boolean
+  /** The file of a network namespace to use. Needs root. */
+  readonly networkFile?: string
+}
+
 /**
  * A process namespace. Nothing in it outlives the test, not even services that an agent leaves
  * running on purpose.
@@ -50,7 +58,7 @@ export class Namespace implements AsyncDisposable {
   readonly enter: readonly string[]
   readonly #init: ChildProcess
 
-  private constructor(ownNetwork: boolean) {
+  private constructor({ ownNetwork = false, networkFile }: NamespaceOptions) {
     const isRoot = process.getuid?.() === 0
     const flags = [
       '-pf',
@@ -59,12 +67,12 @@ export class Namespace implements AsyncDisposable {
       ...(ownNetwork ? ['-n'] : []),
       ...(isRoot ? [] : ['-Ur']),
     ]
-    this.#init = spawn(programPath('unshare'), [...flags, 'sh', '-c', INIT], {
-      stdio: ['pipe', 'pipe', 'inherit'],
-    })
+    const within = networkFile === undefined ? [] : [programPath('nsenter'), `--net=${networkFile}`]
+    const [program, ...argv] = [...within, programPath('unshare'), ...flags, 'sh', '-c', INIT]
+    this.#init = spawn(program as string, argv, { stdio: ['pipe', 'pipe', 'inherit'] })
     const spaces = `/proc/${this.pid}/ns`
     const user = isRoot ? [] : [`--user=${spaces}/user`, '--preserve-credentials']
-    const net = ownNetwork ? [`--net=${spaces}/net`] : []
+    const net = ownNetwork || networkFile !== undefined ? [`--net=${spaces}/net`] : []
     const others = [`--pid=${spaces}/pid_for_children`, `--mount=${spaces}/mnt`]
     // nsenter starts the command as its child. Without setpriv, the command would outlive a
     // killed nsenter.
@@ -72,9 +80,8 @@ export class Namespace implements AsyncDisposable {
     this.enter = [programPath('nsenter'), ...user, ...others, ...net, '--', ...child]
   }
 
-  /** @param ownNetwork adds a network namespace, which is empty */
-  static async open(options: { readonly ownNetwork: boolean }): Promise<Namespace> {
-    const namespace = new Namespace(options.ownNetwork)
+  static async open(options: NamespaceOptions): Promise<Namespace> {
+    const namespace = new Namespace(options)
     if (namespace.#init.stdout !== null) await once(namespace.#init.stdout, 'data')
     return namespace
   }
@@ -88,6 +95,29 @@ export class Namespace implements AsyncDisposable {
   async exec(...command: string[]): Promise<string> {
     const [program, ...argv] = [...this.enter, ...command]
     return (await run(program as string, argv)).stdout
+  }
+
+  /** Stops all processes with SIGSTOP. The `cat` of `INIT` continues, so the namespace still ends with the test. */
+  async freeze(): Promise<void> {
+    await this.exec('sh', '-c', 'kill -STOP -1; kill -CONT 2')
+  }
+
+  async thaw(): Promise<void> {
+    await this.exec('sh', '-c', 'kill -CONT -1')
+  }
+
+  /** The arguments of each process, also of those in containers. */
+  commandLines(): string[][] {
+    const proc = `/proc/${this.pid}/root/proc`
+    return readdirSync(proc)
+      .filter(name => /^\d+$/.test(name))
+      .flatMap(pid => {
+        try {
+          return [readFileSync(`${proc}/${pid}/cmdline`, 'utf8').split('\0').slice(0, -1)]
+        } catch {
+          return [] // the process has ended
+        }
+      })
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

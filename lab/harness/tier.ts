@@ -161,11 +161,11 @@ export class Tier implements AsyncDisposable {
     return this.exec(process.execPath, MUSTER, ...args, '--socket', agent.socket)
   }
 
-  /** Sends a signal to a process that `run` has started, or to a pid of the namespace. */
-  async signal(target: string | number, signal: string): Promise<void> {
+  /** Sends a signal to a process that `run` has started, or to a pid of the host's namespace. */
+  async signal(target: string | number, signal: string, host = 1): Promise<void> {
     const pid =
       typeof target === 'number' ? target : Number(readFileSync(this.#pidFile(target), 'utf8'))
-    const [command, ...argv] = this.#hosts.enter(1)
+    const [command, ...argv] = this.#hosts.enter(host)
     await run(command as string, [...argv, 'kill', '-s', signal, String(pid)])
   }
 

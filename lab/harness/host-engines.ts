@@ -1,0 +1,126 @@
+/** A Docker engine for each machine of a tier, with the sample application as a container. */
+import { execFile, execFileSync } from 'node:child_process'
+import {
+  constants,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readSync,
+  rmdirSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { Socket } from 'node:net'
+import { basename, dirname, join } from 'node:path'
+import { promisify } from 'node:util'
+import { dockerdCommand } from './docker-engine.ts'
+import { programPath } from './programs.ts'
+import type { Tier } from './tier.ts'
+import { eventually } from './wait.ts'
+
+const run = promisify(execFile)
+const IMAGE = 'muster-empty'
+/** A tar file without entries. */
+const EMPTY_TAR = Buffer.alloc(1024)
+const CGROUPS = '/sys/fs/cgroup'
+
+/**
+ * The image is empty, so no registry is needed. A container sees Node and the application in
+ * folders of this machine. Needs root.
+ */
+export class HostEngines implements Disposable {
+  readonly #tier: Tier
+  /** The parent of all containers' cgroups. An engine that loses power does not remove them. */
+  readonly #cgroup: string
+  /** A named pipe. A service with `scale` has only read-only volumes, but it can write into a pipe there. */
+  readonly #ledger: { readonly path: string; readonly file: number; readonly reader: Socket }
+  #executed = ''
+
+  constructor(tier: Tier) {
+    this.#tier = tier
+    this.#cgroup = basename(tier.directory)
+    const path = join(tier.directory, 'ledger')
+    execFileSync('mkfifo', [path])
+    const file = openSync(path, constants.O_RDWR | constants.O_NONBLOCK)
+    const reader = new Socket({ fd: file, writable: false }).on('data', ids => {
+      this.#executed += ids.toString()
+    })
+    this.#ledger = { path, file, reader }
+    writeFileSync(this.#imagePath, EMPTY_TAR)
+  }
+
+  socketOf(host: number): string {
+    return join(this.#directoryOf(host), 'socket')
+  }
+
+  /** Turns the settings of a process that runs `tier.webapp` into those of a container. */
+  containerOf(service: { readonly env: object }): object {
+    const { node, webapp, ports } = this.#tier
+    const paths = ['/usr', '/lib', '/lib64', node, dirname(dirname(webapp)), this.#ledger.path]
+    return {
+      ...service,
+      image: IMAGE,
+      port: ports.web,
+      env: { ...service.env, HOST: '0.0.0.0', SERVER_LEDGER: this.#ledger.path },
+      volumes: [...new Set(paths)].filter(existsSync).map(path => `${path}:${path}:ro`),
+    }
+  }
+
+  /** Starts the engine of a host that has just booted. Resolves when it has the image. */
+  async start(host: number): Promise<void> {
+    const directory = this.#directoryOf(host)
+    const isNew = !existsSync(directory)
+    mkdirSync(directory, { recursive: true })
+    for (const name of ['exec-root', 'pidfile', 'socket'])
+      rmSync(join(directory, name), { recursive: true, force: true }) // a real host has them in /run
+    const cgroups = [`--cgroup-parent=/${this.#cgroup}`, '--exec-opt=native.cgroupdriver=cgroupfs']
+    const dockerd = this.#tier.run(`docker-${host}`, dockerdCommand(directory, ...cgroups), {}, host)
+    const hasEnded = () => dockerd.child.exitCode !== null || dockerd.child.signalCode !== null
+    await eventually(async () => hasEnded() || (await this.#docker(host, 'version')), Boolean)
+    if (hasEnded()) throw new Error(`dockerd has ended:\n${dockerd.output.slice(-2000)}`)
+    if (isNew) await this.#docker(host, 'import', this.#imagePath, IMAGE)
+  }
+
+  /** The number of containers that a host's engine runs. */
+  async containers(host: number): Promise<number> {
+    return (await this.#docker(host, 'ps', '--quiet')).split('\n').filter(Boolean).length
+  }
+
+  /** The ids of all POSTs that containers have executed. */
+  executed(): string[] {
+    const rest = Buffer.alloc(2 ** 16)
+    try {
+      this.#executed += rest.toString('utf8', 0, readSync(this.#ledger.file, rest))
+    } catch {
+      // the pipe is empty
+    }
+    return this.#executed.split('\n').filter(Boolean)
+  }
+
+  /** Call this when the machines have ended. */
+  [Symbol.dispose](): void {
+    this.#ledger.reader.destroy()
+    const hierarchies = ['', ...readdirSync(CGROUPS)] // version 2 has one, version 1 has many
+    for (const hierarchy of hierarchies) removeCgroup(join(CGROUPS, hierarchy, this.#cgroup))
+  }
+
+  get #imagePath(): string {
+    return join(this.#tier.directory, 'image.tar')
+  }
+
+  #directoryOf(host: number): string {
+    return join(this.#tier.directory, `docker-${host}`)
+  }
+
+  async #docker(host: number, ...args: string[]): Promise<string> {
+    return (await run(programPath('docker'), [`--host=unix://${this.socketOf(host)}`, ...args])).stdout
+  }
+}
+
+function removeCgroup(path: string): void {
+  if (!existsSync(path)) return
+  for (const entry of readdirSync(path, { withFileTypes: true }))
+    if (entry.isDirectory()) removeCgroup(join(path, entry.name))
+  rmdirSync(path)
+}
