@@ -6,12 +6,14 @@ import { simProgram } from './options.ts'
 import { runScaleStudy } from './scale-run.ts'
 import { runScenarioCommand } from './scenario-run.ts'
 import { runSwarm } from './swarm-run.ts'
+import { runTrafficStudy } from './traffic-run.ts'
 
 const runs = {
   random: runSwarm,
   scenario: runScenarioCommand,
   lifeguard: runLifeguardStudy,
   scale: runScaleStudy,
+  traffic: runTrafficStudy,
 }
 
 try {

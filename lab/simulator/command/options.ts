@@ -45,12 +45,20 @@ export interface StudyOptions extends Pick<RunOptions, 'jobs' | 'output'> {
   readonly full?: boolean
 }
 
+/** Options of the study of scaling. */
+export interface TrafficOptions extends OutputOptions {
+  /** The seconds until a new replica serves. */
+  readonly start: number
+  readonly seed: number
+}
+
 /** The code of each kind of run. Each function sets `process.exitCode`. */
 export interface Runs {
   random(options: SwarmOptions): Promise<void>
   scenario(options: ScenarioOptions): Promise<void>
   lifeguard(options: StudyOptions): Promise<void>
   scale(options: StudyOptions): Promise<void>
+  traffic(options: TrafficOptions): Promise<void>
 }
 
 const MEMBERS = 100
@@ -86,6 +94,7 @@ More: docs/simulation.md`,
     'the sizes of the rings (default: 10,100,1000)',
     list => list.split(',').map(text => toInteger('members', text, 4, MEMBERS_MAX)),
   )
+  addTraffic(sim, runs)
   return sim
 }
 
@@ -158,6 +167,16 @@ function addScenario(sim: Command, runs: Runs): void {
     ])
     return runs.scenario({ file, flags: Object.fromEntries(flags), jobs, output })
   })
+}
+
+function addTraffic(sim: Command, runs: Runs): void {
+  sim
+    .command('traffic')
+    .description("compare Muster's rule for the number of replicas with Kubernetes's, on real traffic")
+    .option('--start <SECONDS>', 'the time until a new replica serves', integer('start', 0, 600), 10)
+    .option('--seed <SEED>', 'the seed of the requests', integer('seed', 0, SEED_MAX), 1)
+    .option('-o, --output <FORMAT>', 'text or json (default: text)', parseFormat)
+    .action((options: TrafficOptions) => runs.traffic(options))
 }
 
 function addStudy(sim: Command, runs: Runs, name: 'lifeguard' | 'scale', description: string): Command {

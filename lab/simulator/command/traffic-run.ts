@@ -1,0 +1,28 @@
+import { formatOf, print, printJson } from '../../../src/cli/output/output.ts'
+import { formatTable } from '../../../src/cli/output/table.ts'
+import { compareScalers } from '../scaling/compare.ts'
+import { APPLICATIONS } from '../scaling/site.ts'
+import { readTrace, TRACES } from '../scaling/trace.ts'
+import type { TrafficOptions } from './options.ts'
+
+/** Compares Muster's rule with Kubernetes's, for each trace and each kind of application. */
+export async function runTrafficStudy(options: TrafficOptions): Promise<void> {
+  const { start: startSeconds, seed } = options
+  const results = (Object.keys(TRACES) as (keyof typeof TRACES)[]).flatMap(trace =>
+    Object.entries(APPLICATIONS).flatMap(([server, application]) => {
+      const run = { trace: readTrace(trace), application, startSeconds, seed }
+      return compareScalers(run).map(comparison => ({ trace, server, ...comparison }))
+    }),
+  )
+  if (formatOf(options) === 'json') return printJson({ study: 'traffic', startSeconds, seed, results })
+  const rows = results.map(({ trace, server, hpa, lateShare, meanReplicas, turnsPerHour }) => [
+    trace,
+    server,
+    hpa === undefined ? 'Muster' : `HPA ${Math.round(hpa.target * 100)} %, ${hpa.downSeconds} s`,
+    (lateShare * 100).toFixed(2),
+    meanReplicas.toFixed(1),
+    turnsPerHour.toFixed(0),
+  ])
+  print(`A replica starts in ${startSeconds} s. Late: more than 1 s, or failed. Seed ${seed}\n`)
+  print(formatTable([['trace', 'server', 'rule', 'late %', 'mean replicas', 'turns/h'], ...rows]))
+}

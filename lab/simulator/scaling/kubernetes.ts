@@ -1,0 +1,45 @@
+/**
+ * Kubernetes's Horizontal Pod Autoscaler on CPU, written from its documentation:
+ * kubernetes.io/docs/concepts/workloads/autoscaling/horizontal-pod-autoscale
+ */
+import { mean } from '../statistics.ts'
+import { type Application, capacityOf, type Reading, type Scaler } from './site.ts'
+
+export interface HpaSettings {
+  /** The wanted use of the CPU request, 0 to 1. */
+  readonly target: number
+  /** The stabilization window: the number does not fall below the highest recommendation in it. */
+  readonly downSeconds: number
+}
+
+export const HPA_DEFAULTS: HpaSettings = { target: 0.8, downSeconds: 300 }
+
+const PERIOD_SECONDS = 15
+const TOLERANCE = 0.1
+/** A sample of the metrics server is a mean over one period, and is on average half a period old. */
+const SAMPLE_AGE_SECONDS = 7
+
+/** The CPU request is exactly what a full replica uses, which is the best case for the HPA. */
+export function kubernetesScaler(application: Application, settings: HpaSettings): Scaler {
+  const targetCores = (settings.target * capacityOf(application) * application.cpuMs) / 1_000
+  let recommendations: number[] = []
+  return reading => {
+    const current = reading.replicas.length
+    if (reading.second % PERIOD_SECONDS !== 0 || reading.second === PERIOD_SECONDS) return current
+    const recommended = recommend(reading, targetCores)
+    recommendations = [...recommendations, recommended].slice(-settings.downSeconds / PERIOD_SECONDS)
+    if (recommended > current) return Math.min(recommended, Math.max(2 * current, current + 4))
+    return Math.min(current, Math.max(...recommendations))
+  }
+}
+
+function recommend({ second, replicas }: Reading, targetCores: number): number {
+  const to = second - SAMPLE_AGE_SECONDS
+  const measured = replicas.filter(({ readyAtSecond }) => second - readyAtSecond >= PERIOD_SECONDS)
+  if (measured.length === 0) return replicas.length
+  const ratio = mean(measured.map(replica => replica.cores(to - PERIOD_SECONDS, to))) / targetCores
+  const needed = ratio * measured.length
+  // On the way up, pods that were set aside count as idle.
+  const isUnchanged = ratio > 1 ? needed / replicas.length <= 1 + TOLERANCE : ratio >= 1 - TOLERANCE
+  return isUnchanged ? replicas.length : Math.ceil(needed)
+}

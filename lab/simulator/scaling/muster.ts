@@ -1,0 +1,40 @@
+import { sumOf } from '../../../src/base/index.ts'
+import { ScalingRule } from '../../../src/scaling/rule.ts'
+import { sum } from '../statistics.ts'
+import { type Application, type Counts, LIMITS, type Scaler } from './site.ts'
+
+const DOWN_AFTER_MS = 600_000
+const CPU_PERIOD_SECONDS = 5
+
+/**
+ * Runs the product's rule on each balancer. The highest number is in force. Each message takes a second:
+ * the other balancer's counts, the hosts' processor time, and the number on its way to the hosts.
+ * Only an application with worker slots has `concurrency`.
+ */
+export function musterScaler({ slots }: Application, first: number): Scaler {
+  const settings = { ...LIMITS, downAfterMs: DOWN_AFTER_MS, concurrency: slots > 1 ? slots : undefined }
+  const rules = [new ScalingRule(), new ScalingRule()]
+  for (const rule of rules) rule.raiseTo(first)
+  let earlier: readonly Readonly<Counts>[] = []
+  let cpu: number | undefined
+  let wanted = first
+  return ({ second, balancers, replicas }) => {
+    const serving = replicas.filter(({ readyAtSecond }) => readyAtSecond <= second)
+    if (second > CPU_PERIOD_SECONDS && second % CPU_PERIOD_SECONDS === 1)
+      cpu = sum(serving.map(replica => replica.cores(second - 1 - CPU_PERIOD_SECONDS, second - 1)))
+    const advices = rules.map((rule, own) => {
+      const counts = balancers.flatMap((now, index) => (index === own ? now : (earlier[index] ?? [])))
+      const traffic = {
+        arrived: sumOf(counts, 'arrived'),
+        good: sumOf(counts, 'good'),
+        failed: sumOf(counts, 'failed'),
+        inFlight: sumOf(counts, 'inFlight'),
+      }
+      return rule.step({ ...traffic, ready: serving.length, cpu }, settings)
+    })
+    const inForce = wanted
+    wanted = Math.max(...advices.map(advice => advice.wanted))
+    earlier = balancers
+    return inForce
+  }
+}

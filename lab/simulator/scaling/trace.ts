@@ -1,0 +1,37 @@
+import { readFileSync } from 'node:fs'
+
+/** Traffic over time. A load of 1 is the rate that one replica can serve. */
+export interface Trace {
+  readonly seconds: number
+  loadAt(second: number): number
+}
+
+/** The part of each file in `traces/` that is used, in seconds. NASA: 7:30 to 9:00, around the launch. */
+export const TRACES = {
+  nasa95: { from: 27_000, to: 32_400 },
+  'azure-code23': { from: 0, to: Infinity },
+} as const
+
+/** The highest row of a trace gets this load. */
+const LOAD_MAX = 12
+
+/** Reads a trace. The load is linear between the middles of the rows. */
+export function readTrace(name: keyof typeof TRACES): Trace {
+  const { from, to } = TRACES[name]
+  const text = readFileSync(new URL(`traces/${name}.csv`, import.meta.url), 'utf8')
+  const rows = [...text.matchAll(/^(\d+),(\d+)/gm)]
+    .map(([, second, requests]) => ({ second: Number(second), requests: Number(requests) }))
+    .filter(({ second }) => second >= from && second < to)
+  const rowSeconds = (rows[1]?.second ?? NaN) - from
+  const highest = Math.max(...rows.map(({ requests }) => requests))
+  const loadOf = (index: number) =>
+    ((rows.at(Math.min(index, rows.length - 1))?.requests ?? 0) / highest) * LOAD_MAX
+  return {
+    seconds: rows.length * rowSeconds,
+    loadAt(second) {
+      const place = Math.max(0, second / rowSeconds - 0.5)
+      const index = Math.floor(place)
+      return loadOf(index) + (loadOf(index + 1) - loadOf(index)) * (place - index)
+    },
+  }
+}
