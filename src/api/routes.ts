@@ -4,7 +4,7 @@
  * component in `agent/components/`. Then run `npx tsx scripts/renew.ts`.
  */
 import * as z from 'zod'
-import { DEPLOY_ENDS, HISTORY_KINDS, ROLES } from './answers/constants.ts'
+import { DEPLOY_ENDS, HISTORY_KINDS, ROLES, WATCH_MS_MAX } from './answers/constants.ts'
 import * as params from './params.ts'
 import type { Route } from './route.ts'
 
@@ -268,6 +268,10 @@ export const ROUTES = {
         )
         .optional()
         .describe('The number of hosts that restart together, after the first host. Default: 1.'),
+      watchFor: params
+        .wholeNumber(z.int().min(0).max(WATCH_MS_MAX, `at most ${WATCH_MS_MAX}`))
+        .optional()
+        .describe('How long the first host is watched, in ms. Default: 10000.'),
       release: z
         .enum(['always', 'never'], 'takes always or never')
         .optional()
@@ -286,6 +290,9 @@ export const ROUTES = {
         .optional()
         .describe('The number of first events to leave out. Default: all.'),
       wait: params.wait(DEPLOY_WAIT_MS_MAX).describe('With `after`: how long to wait for news, in ms.'),
+      rival: params.optionalText.describe(
+        'The host that asks because it wants to begin a deploy. Of two such hosts, only one begins.',
+      ),
     }),
     answer: 'DeployReport',
   },

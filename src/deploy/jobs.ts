@@ -29,9 +29,12 @@ interface Job {
   readonly id: string
   readonly interrupt: AbortController
   readonly begun: Promise<DeployBegun>
+  /** Another host has been told that no deploy runs here, so it may have begun its own. */
+  hasYielded: boolean
 }
 
 const RUNNING_MAX = 16
+const YIELDS_MAX = 8
 /** Deploys that are over are kept for commands that still follow them. */
 const ENDED_MAX = 8
 
@@ -86,12 +89,19 @@ export class DeployJobs {
     if (this.#records.has(id)) throw new RefusedError(`id: another deploy has the id ${id}`)
     const interrupt = new AbortController()
     const begun = this.#planAndStart(request, interrupt.signal)
-    this.#jobs.set(service, { id, interrupt, begun })
+    this.#jobs.set(service, { id, interrupt, begun, hasYielded: false })
     return begun
   }
 
   /** Tells how far a deploy is. Without an id, takes the newest of the service. @throws NotFoundError */
-  async report({ service, id, after, wait }: RequestOf<'GET /v1/deploy'>): Promise<DeployReport> {
+  async report({
+    service,
+    id,
+    after,
+    wait,
+    rival,
+  }: RequestOf<'GET /v1/deploy'>): Promise<DeployReport> {
+    if (rival !== undefined) await this.#meetRival(service, rival)
     const record = [...this.#records.values()].findLast(
       ({ state }) => state.service === service && (id === undefined || state.id === id),
     )
@@ -113,18 +123,38 @@ export class DeployJobs {
     await Promise.all(this.#runs)
   }
 
+  /**
+   * Of two hosts that want to begin in the same moment, the one whose name comes first does. It answers only
+   * when it has begun. The other one answers at once, and asks again before it begins.
+   */
+  async #meetRival(service: string, rival: string): Promise<void> {
+    const job = this.#jobs.get(service)
+    if (job === undefined) return
+    if (rival < this.#deps.node) job.hasYielded = true
+    else await job.begun.catch(() => undefined)
+  }
+
   async #planAndStart(request: DeployRequest, interrupt: AbortSignal): Promise<DeployBegun> {
     const { id, service } = request
     let run: Promise<void> | undefined
     try {
       const planning = this.#plan(request)
       planning.catch(() => undefined) // no plan is needed if a deploy runs elsewhere
-      const elsewhere = await this.#findElsewhere(service)
-      if (elsewhere !== undefined) return elsewhere
-      run = this.#run(request, await planning, interrupt)
-      this.#runs.add(run)
-      void run.finally(() => run && this.#runs.delete(run))
-      return { id, node: this.#deps.node }
+      for (let tries = 0; tries < YIELDS_MAX; tries++) {
+        const elsewhere = await this.#findElsewhere(service)
+        if (elsewhere !== undefined) return elsewhere
+        const plan = await planning
+        const job = this.#jobs.get(service)
+        if (job?.hasYielded === true) {
+          job.hasYielded = false
+          continue
+        }
+        run = this.#run(request, plan, interrupt)
+        this.#runs.add(run)
+        void run.finally(() => run && this.#runs.delete(run))
+        return { id, node: this.#deps.node }
+      }
+      throw new RefusedError(`other hosts keep trying to begin a deploy of ${service}`)
     } finally {
       if (run === undefined) this.#jobs.delete(service)
     }
@@ -140,13 +170,13 @@ export class DeployJobs {
 
   /** Looks for a deploy that another host runs. A host that does not answer counts as running none. */
   async #findElsewhere(service: string): Promise<DeployBegun | undefined> {
-    const { socket } = this.#deps
+    const { socket, node: rival } = this.#deps
     const { members } = await apiRequest(socket, 'GET /v1/members')
-    const others = members.filter(({ name, status }) => status === 'alive' && name !== this.#deps.node)
+    const others = members.filter(({ name, status }) => status === 'alive' && name !== rival)
     const found = await Promise.all(
       others.map(async ({ name: node }) => {
         const signal = branchOf(this.#agentStop.signal)
-        const asking = apiRequest(socket, 'GET /v1/deploy', { service, node }, signal)
+        const asking = apiRequest(socket, 'GET /v1/deploy', { service, node, rival }, signal)
         const deploy = await asking.catch(() => undefined)
         return deploy === undefined || deploy.end !== undefined ? [] : [{ id: deploy.id, node }]
       }),

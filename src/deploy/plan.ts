@@ -94,7 +94,7 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing): DeployPl
     releaseHost: request.release === 'never' ? undefined : releaseHost,
     hasRelease: releaseHost !== undefined,
     hosts,
-    watchMs: WATCH_MS,
+    watchMs: request.watchFor ?? WATCH_MS,
     atOnce: request.atOnce ?? 1,
     lost: lostHosts(ring, pools),
     pools,

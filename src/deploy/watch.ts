@@ -26,7 +26,7 @@ export async function watchNewVersion(
   let problem: string | undefined
   const untilMs = clock.nowMs() + watchMs
   while (problem === undefined && outcome.state === 'done' && clock.nowMs() < untilMs) {
-    await sleep(clock, POLL_MS, signal).catch(() => undefined)
+    await sleep(clock, Math.min(POLL_MS, untilMs - clock.nowMs()), signal).catch(() => undefined)
     const next = await waitForRollout(target, signal)
     if (signal.aborted) break // `next` says `running`, but the restart is complete
     outcome = next

@@ -14,6 +14,9 @@ export const HISTORY_KINDS = [
 
 export const ROLES = ['operator', 'viewer', 'metrics'] as const
 
+/** The longest time for which a deploy watches its first host. */
+export const WATCH_MS_MAX = 3_600_000
+
 export const DEPLOY_ENDS = [
   'done',
   'failed',

@@ -247,6 +247,36 @@ test('a command that waits for another deploy starts nothing if an operator stop
   expect(restarted).toEqual(['web-1'])
 })
 
+test('a host does not begin if a host with an earlier name wants to begin in the same moment', async () => {
+  const [asked, answered] = [deferred(), deferred()]
+  let deploy: object | undefined
+  const { socket, restarted } = await standUp({
+    'GET /v1/members': () => ({ members: [memberOf('web-0'), memberOf('web-1')] }),
+    'GET /v1/deploy': async () => {
+      const known = deploy
+      asked.resolve()
+      await answered.promise
+      return known
+    },
+  })
+  const begun = apiRequest(socket, 'POST /v1/deploy', { id: 'b', service: 'web' })
+  await asked.promise
+  const question = { service: 'web', rival: 'web-0' }
+  await expect(apiRequest(socket, 'GET /v1/deploy', question)).rejects.toThrow('no such deploy')
+  const lists = { pools: [], hosts: [], unchanged: [], missed: [], events: [], count: 0 }
+  const since = new Date().toISOString()
+  deploy = { ...lists, id: 'a', service: 'web', user: 'anna', since, hasRelease: false }
+  answered.resolve()
+  expect(await begun).toEqual({ id: 'a', node: 'web-0' })
+  expect(restarted).toEqual([])
+})
+
+test('--watch-for sets how long the first host is watched', async () => {
+  const { run } = await standUp()
+  await expect(run({ watchFor: '2' })).rejects.toThrow('takes a time from 0 to 1h, such as 2s')
+  expect((await run({ watchFor: '1.5s' })).stderr).toContain('web-1: ready; watching it for 1.5 s\n')
+})
+
 test('if a host refuses the release, the command fails and restarts nothing', async () => {
   const refuse = () => Promise.reject(new RefusedError('the release of web still runs'))
   const { run, restarted } = await standUp({ ...WITH_RELEASE, 'POST /v1/release': refuse })

@@ -26,11 +26,11 @@ import { warnIfPoolIsEmpty } from './empty-pool.ts'
 export async function restartEverywhere(
   options: ApiOptions & { readonly release?: boolean },
   service: string,
-  atOnce: number,
+  pace: Pick<RequestOf<'POST /v1/deploy'>, 'atOnce' | 'watchFor'>,
 ): Promise<void> {
   const [socket, id, signal] = [socketOf(options), randomUUID(), interruptSignal()]
   const release = options.release === undefined ? undefined : options.release ? 'always' : 'never'
-  const request = { id, service, user: userName(), atOnce, release } as const
+  const request = { id, service, user: userName(), ...pace, release } as const
   const { begun, deploy } = await deployInTurn(socket, request, signal)
   const isOwn = begun.id === id
   if (!isOwn) printMessage('this command has started no deploy of its own')

@@ -1,5 +1,5 @@
-import { apiRequest, type RolloutOutcome } from '../../api/index.ts'
-import { systemClock } from '../../base/index.ts'
+import { apiRequest, type RolloutOutcome, WATCH_MS_MAX } from '../../api/index.ts'
+import { parseDuration, systemClock } from '../../base/index.ts'
 import { waitForRollout } from '../../deploy/client.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { toInteger } from '../options/to-integer.ts'
@@ -19,6 +19,7 @@ export const command: CommandSpec = {
     option('--on <HOST>', 'on another host of the ring'),
     option('--everywhere', 'on all hosts that run the service, one after the other'),
     option('--at-once <COUNT>', 'with --everywhere: this many hosts at a time, after the first'),
+    option('--watch-for <TIME>', 'with --everywhere: watch the first host for this long (10s)'),
     option('--release', "first run the service's command release, as --everywhere does"),
     option('--no-release', 'with --everywhere: do not run it, for example to go back'),
     option('--stop', 'stop a running --everywhere: the current host finishes, and no other begins'),
@@ -40,6 +41,7 @@ export interface RestartOptions extends ApiOptions {
   readonly everywhere?: boolean
   readonly stop?: boolean
   readonly atOnce?: string
+  readonly watchFor?: string
   /** Default: only with `--everywhere`. */
   readonly release?: boolean
   readonly wait: boolean
@@ -53,10 +55,12 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   if (options.on === '') throw new UsageError('--on: the name of the host is empty')
   if (options.atOnce !== undefined && options.everywhere !== true)
     throw new UsageError('--at-once is for --everywhere')
+  if (options.watchFor !== undefined && options.everywhere !== true)
+    throw new UsageError('--watch-for is for --everywhere')
   if (options.everywhere === true) {
     if (!options.wait) throw new UsageError('--everywhere waits for each host; leave out --no-wait')
     const atOnce = toInteger('at-once', options.atOnce ?? '1', 1, 100)
-    return await restartEverywhere(options, service, atOnce)
+    return await restartEverywhere(options, service, { atOnce, watchFor: watchMsOf(options) })
   }
   const socket = socketOf(options)
   if (options.stop === true) {
@@ -80,6 +84,15 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   await warnIfPoolIsEmpty(
     socket,
     instances.flatMap(({ pool }) => pool ?? []),
+  )
+}
+
+function watchMsOf({ watchFor }: RestartOptions): number | undefined {
+  if (watchFor === undefined) return undefined
+  const ms = parseDuration(watchFor)
+  if (ms !== undefined && ms <= WATCH_MS_MAX) return Math.round(ms)
+  throw new UsageError(
+    `--watch-for takes a time from 0 to 1h, such as 2s, not "${printable(watchFor)}"`,
   )
 }
 
