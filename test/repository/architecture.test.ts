@@ -137,6 +137,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   cli: [
+    'placement',
     'agent',
     'deploy',
     'config',

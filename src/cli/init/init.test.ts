@@ -100,7 +100,7 @@ test('--scale is refused without an application, and with numbers that cannot be
   await expect(configure({ ...BALANCER, scale: parseScale('3') })).rejects.toThrow(
     'this host runs none',
   )
-  await expect(configure({ ...APP, scale: parseScale('3-5000') })).rejects.toThrow('1000')
+  expect(() => parseScale('3-5000')).toThrow('at most 1000')
   for (const text of ['12-3', '', '3-', '-3', '3..12'])
     expect(() => parseScale(text)).toThrow('write 3, or 3-12')
 })

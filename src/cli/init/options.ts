@@ -1,3 +1,4 @@
+import { REPLICAS_MAX } from '../../placement/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 
 /** The port of gossip, unless another program has it. */
@@ -57,13 +58,14 @@ export const DEFAULTS: InitOptions = {
   force: false,
 }
 
-/** Reads `3-12` or `3`. The schema checks the upper limit. @throws UsageError */
+/** Reads `3-12` or `3`. @throws UsageError */
 export function parseScale(text: string): NonNullable<InitOptions['scale']> {
   const [, min, max = min] = /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(text) ?? []
   if (min === undefined || Number(max) < Number(min))
     throw new UsageError(
       `--scale: "${text}" is not a number or a range; write 3, or 3-12 with the lower number first`,
     )
+  if (Number(max) > REPLICAS_MAX) throw new UsageError(`--scale: at most ${REPLICAS_MAX} replicas`)
   return { min: Number(min), max: Number(max) }
 }
 
