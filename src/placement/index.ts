@@ -2,10 +2,14 @@
  * placement: decides which replicas this host starts or stops, so that the ring has the wanted number.
  * There is no leader: each host decides only for itself. Pure; the simulator runs the same code.
  */
+export { numberInForce } from './number.ts'
+export { Placement } from './placement.ts'
+export { readSavedPlacement, type SavedPlacement } from './saved.ts'
 export {
   type BalancerView,
   type Cause,
   type Effect,
+  emptyShare,
   HOST_REPLICAS_MAX,
   type Obstacle,
   OBSTACLES,

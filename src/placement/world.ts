@@ -4,8 +4,11 @@
 export const REPLICAS_MAX = 1_000
 export const HOST_REPLICAS_MAX = 200
 
-/** Why a host starts no more replicas of a service. */
-export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail'] as const
+/**
+ * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
+ * and already carries twice its usual load.
+ */
+export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail', 'hosts-missing'] as const
 export type Obstacle = (typeof OBSTACLES)[number]
 
 /** What a host tells the ring about one of its services. `cluster/tags/scale.ts` writes it into a tag. */
@@ -21,7 +24,11 @@ export interface Share {
   readonly serving: number
   /** The replicas that are starting, and are counted on. */
   readonly starting: number
-  /** How many more replicas the host can start now. */
+  /** The replicas that crash again and again, or start too slowly. The supervisor keeps trying. */
+  readonly failed: number
+  /** The serving replicas that the host wants to drain. Other hosts do not count on them. */
+  readonly marked: number
+  /** 1 if the host can start more replicas now, else 0. The exact number would change with free memory. */
   readonly room: number
   /** Set if `room` is 0. */
   readonly obstacle: Obstacle | undefined
@@ -31,6 +38,35 @@ export interface Share {
   readonly isOutdated: boolean
   /** The number of the last complete deploy that the host has heard of. 0: none. */
   readonly deploy: number
+  /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
+  readonly isSettling: boolean
+  /** The host has often been away lately, or its starts have failed. It is last in line. */
+  readonly isUnstable: boolean
+  /** The next move would go to a host that this host has seen come and go. */
+  readonly vetoesMove: boolean
+}
+
+/** Returns the share of a host that runs nothing and has no room, with the given fields changed. */
+export function emptyShare(fields: Partial<Share> = {}): Share {
+  return {
+    min: 0,
+    max: 0,
+    pool: undefined,
+    number: 0,
+    serving: 0,
+    starting: 0,
+    failed: 0,
+    marked: 0,
+    room: 0,
+    obstacle: undefined,
+    isEmptied: false,
+    isOutdated: false,
+    deploy: 0,
+    isSettling: false,
+    isUnstable: false,
+    vetoesMove: false,
+    ...fields,
+  }
 }
 
 /** Another member of the ring. */
@@ -65,11 +101,10 @@ export interface Replica {
 
 /** A service with `scale` on this host. */
 export interface OwnService
-  extends Pick<
-    Share,
-    'min' | 'max' | 'pool' | 'room' | 'obstacle' | 'isEmptied' | 'isOutdated' | 'deploy'
-  > {
+  extends Pick<Share, 'min' | 'max' | 'pool' | 'obstacle' | 'isEmptied' | 'isOutdated' | 'deploy'> {
   readonly name: string
+  /** How many more replicas the host can start now. */
+  readonly room: number
   /** The number from `muster scale`. It beats the limits and the traffic. */
   readonly override: number | undefined
   /** A start that takes longer is no longer counted on. */
@@ -106,3 +141,7 @@ export type Effect =
       readonly service: string
       readonly hosts: readonly string[]
     }
+
+export function isSameShare(a: Share, b: Share | undefined): boolean {
+  return a === b || (Object.keys(a) as (keyof Share)[]).every(key => a[key] === b?.[key])
+}

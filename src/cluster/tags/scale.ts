@@ -28,17 +28,25 @@ const NUMBERS = {
   number: ['n', REPLICAS_MAX],
   serving: ['r', HOST_REPLICAS_MAX],
   starting: ['s', HOST_REPLICAS_MAX],
+  failed: ['c', HOST_REPLICAS_MAX],
+  marked: ['m', HOST_REPLICAS_MAX],
   room: ['f', HOST_REPLICAS_MAX],
   deploy: ['d', 2 ** 32],
 } as const
-const FLAGS = { isEmptied: 'E', isOutdated: 'O' } as const
+const FLAGS = {
+  isEmptied: 'E',
+  isOutdated: 'O',
+  isSettling: 'S',
+  isUnstable: 'U',
+  vetoesMove: 'V',
+} as const
 const OBSTACLE = 'x'
 
 /** More lost hosts do not fit into the tag. The others are replaced when gossip has noticed them. */
 const DOWN_HOSTS_MAX = 16
 const HASH_LENGTH = 3
 
-/** Returns a tag such as `scale.web=a3b12n5r2f9@`. The pool follows the `@`, unless it has the service's name. */
+/** Returns a tag such as `scale.web=a3b12n5r2f1@`. The pool follows the `@`, unless it has the service's name. */
 export function shareTags(service: string, share: Share): Tags {
   const numbers = keysOf(NUMBERS).map(key => (share[key] > 0 ? `${NUMBERS[key][0]}${share[key]}` : ''))
   const flags = keysOf(FLAGS).map(key => (share[key] ? FLAGS[key] : ''))

@@ -1,0 +1,31 @@
+import type { Effect } from './world.ts'
+
+/** One call of `Placement.decide`: its time, the effects so far, and when the next call is due. */
+export class Pass {
+  readonly nowMs: number
+  readonly effects: Effect[] = []
+  nextAtMs: number | undefined
+  readonly #nextId: () => number
+
+  constructor(nowMs: number, nextId: () => number) {
+    this.nowMs = nowMs
+    this.#nextId = nextId
+  }
+
+  /** True if the time has come. If it has not, the next pass is due by then. */
+  hasReached(atMs: number): boolean {
+    if (atMs > this.nowMs) this.wakeAt(atMs)
+    return atMs <= this.nowMs
+  }
+
+  wakeAt(atMs: number): void {
+    this.nextAtMs = Math.min(this.nextAtMs ?? atMs, atMs)
+  }
+
+  /** Asks hosts for their share, and returns the id that their answers will have. */
+  ask(service: string, hosts: readonly string[]): number {
+    const id = this.#nextId()
+    this.effects.push({ kind: 'ask', id, service, hosts })
+    return id
+  }
+}

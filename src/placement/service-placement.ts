@@ -1,0 +1,265 @@
+import { sumBy } from './sum.ts'
+import { type Host, leaveRankOf, receiverOfMove, total } from './line.ts'
+import type { Liveness } from './liveness.ts'
+import { numberInForce } from './number.ts'
+import { OwnReplicas, type SortedReplicas } from './own-replicas.ts'
+import type { Pass } from './pass.ts'
+import type { SavedService } from './saved.ts'
+import { Shortage } from './shortage.ts'
+import { Surplus } from './surplus.ts'
+import type { View } from './view.ts'
+import {
+  type Cause,
+  emptyShare,
+  HOST_REPLICAS_MAX,
+  isSameShare,
+  type Obstacle,
+  type OwnService,
+  type Share,
+  type World,
+} from './world.ts'
+
+/** A replica moves only after this time without news about its service. */
+const CALM_MS = 5_000
+/** Free memory wavers. Room for just one replica must last this long before the host announces it again. */
+const MEMORY_CALM_MS = 30_000
+/** A host stops counting on its own slow starts. If it does not, the others do so this much later. */
+const START_GRACE_MS = 10_000
+
+/** The things that hold for all services of this host in one pass. */
+export interface Situation {
+  readonly world: World
+  readonly pass: Pass
+  readonly liveness: Liveness
+  readonly isSettling: boolean
+  readonly isUnstable: boolean
+}
+
+/** Decides about this host's replicas of one service. */
+export class ServicePlacement {
+  readonly #replicas = new OwnReplicas()
+  readonly #shortage = new Shortage()
+  readonly #surplus = new Surplus()
+  /** True if no other host had the service when this agent last ran. */
+  readonly #wasAlone: boolean
+  #number: number | undefined
+  /** The last share of each living host, and since when it has been so. */
+  #seen = new Map<string, { share: Share; sinceMs: number }>()
+  #newsAtMs = 0
+  #isMoving = false
+  #memoryShortage: { atMs: number; replicas: number } | undefined
+
+  constructor(saved: SavedService | undefined) {
+    this.#number = saved?.number
+    this.#wasAlone = saved?.hosts === 1
+  }
+
+  get number(): number {
+    return this.#number ?? 0
+  }
+
+  /** Finds the number in force. */
+  updateNumber(own: OwnService, { world, isSettling }: Situation): void {
+    const living = world.peers.filter(peer => peer.status === 'alive')
+    const last = this.#number ?? own.replicas.filter(replica => replica.state !== 'stopping').length
+    this.#number = numberInForce({
+      override: own.override,
+      shares: [
+        { ...own, number: last, isSettling },
+        ...living.flatMap(peer => peer.shares.get(own.name) ?? []),
+      ],
+      balancers: [world, ...living].flatMap(node => node.balancer ?? []),
+    })
+  }
+
+  /**
+   * Adds the starts, stops and asks that are due to the pass, and returns the share to announce.
+   * @param startsMax the limit for a host that has lost most other hosts
+   */
+  decide(own: OwnService, situation: Situation, startsMax: number): Share {
+    const replicas = this.#replicas.sort(own, situation.pass)
+    const share = this.#shareOf(own, replicas, situation, startsMax)
+    const view = this.#viewOf(own, share, situation)
+    const { pass } = view
+    // The share is announced as it will be after the effects. Else a drained replica would lose its mark too early.
+    const next = { ...share }
+    const start = (count: number, cause: Cause) => {
+      for (let i = 0; i < Math.min(count, own.room, startsMax); i++) {
+        pass.effects.push({ kind: 'start', service: own.name, cause })
+        next.starting = Math.min(next.starting + 1, HOST_REPLICAS_MAX)
+      }
+    }
+    const stop = (use: 'serving' | 'starting' | 'failed', count: number, cause: Cause) => {
+      for (const replica of replicas[use].slice(0, Math.max(0, count))) {
+        pass.effects.push({ kind: 'stop', service: own.name, replica, cause })
+        next[use]--
+      }
+    }
+
+    // The only host of a service has nobody to wait for after a reboot.
+    const isAlone = this.#wasAlone && view.hosts.length === 1 && share.serving === 0
+    if (!situation.isSettling || isAlone)
+      start(this.#shortage.startsDue(view), this.#shortage.cause(view))
+    if (situation.isSettling) return next
+
+    this.#isMoving &&= share.starting > 0 && leaveRankOf(share) === 0
+    const needed = neededOf(view)
+    const startsNeeded = Math.max(0, needed.starting + Number(this.#isMoving))
+    stop('starting', share.starting - startsNeeded, { code: 'not-needed' })
+    stop('failed', share.failed - Math.max(0, needed.failed), { code: 'starts-fail' })
+    stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
+
+    const receiver = isAtRest(view) ? receiverOfMove(own.name, view.hosts) : undefined
+    if (receiver === view.self.name && this.#mayMove(view, situation.world)) {
+      this.#isMoving = true
+      start(1, { code: 'rebalance' })
+    }
+    // A host that has lost its disk does not know that it comes and goes.
+    const vetoesMove = receiver !== undefined && view.liveness.comesAndGoes(receiver, pass)
+    return { ...next, marked: this.#surplus.marked, vetoesMove }
+  }
+
+  answered(id: number, host: string, share: Share): void {
+    if (this.#seen.has(host)) this.#surplus.answered(id, host, share)
+  }
+
+  wasAway(): void {
+    this.#shortage.reset()
+    this.#surplus.reset()
+    this.#seen.clear()
+  }
+
+  #shareOf(own: OwnService, replicas: SortedReplicas, situation: Situation, startsMax: number): Share {
+    const { min, max, pool, isEmptied, isOutdated, deploy } = own
+    const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
+    const obstacle = this.#obstacleOf(own, replicas, situation.pass, startsMax)
+    return emptyShare({
+      min,
+      max,
+      pool,
+      number: this.number,
+      serving: countOf(replicas.serving),
+      starting: countOf(replicas.starting),
+      failed: countOf(replicas.failed),
+      room: obstacle === undefined && own.room > 0 ? 1 : 0,
+      obstacle,
+      isEmptied,
+      isOutdated,
+      deploy,
+      isSettling: situation.isSettling,
+      isUnstable: situation.isUnstable || replicas.isOnProbation,
+    })
+  }
+
+  #obstacleOf(
+    own: OwnService,
+    replicas: SortedReplicas,
+    pass: Pass,
+    startsMax: number,
+  ): Obstacle | undefined {
+    const isShortOfMemory = this.#isShortOfMemory(own, pass)
+    if (replicas.failed.length > 0) return 'starts-fail'
+    if (isShortOfMemory) return 'no-memory'
+    if (own.room <= 0) return own.obstacle
+    if (startsMax <= 0) return 'hosts-missing'
+    return replicas.isBarred ? 'starts-fail' : undefined
+  }
+
+  #isShortOfMemory({ room, obstacle, replicas }: OwnService, pass: Pass): boolean {
+    if (room <= 0 && obstacle === 'no-memory') {
+      this.#memoryShortage = { atMs: Infinity, replicas: replicas.length }
+      return true
+    }
+    const shortage = this.#memoryShortage
+    if (shortage === undefined) return false
+    shortage.atMs = Math.min(shortage.atMs, pass.nowMs)
+    if (
+      room !== 1 ||
+      replicas.length !== shortage.replicas ||
+      pass.hasReached(shortage.atMs + MEMORY_CALM_MS)
+    )
+      this.#memoryShortage = undefined
+    return this.#memoryShortage !== undefined
+  }
+
+  #viewOf(own: OwnService, ownShare: Share, { world, pass, liveness }: Situation): View {
+    const otherServices = world.services.filter(service => service !== own)
+    const otherLoad = sumBy(
+      otherServices,
+      ({ replicas }) => replicas.filter(({ state }) => state === 'serving').length,
+    )
+    const self = { name: world.self, share: ownShare, otherLoad }
+    const announced: Host[] = [self]
+    for (const { name, status, shares } of world.peers) {
+      const share = shares.get(own.name)
+      // A second copy of a worker can do harm, so workers wait for gossip.
+      if (
+        share === undefined ||
+        status !== 'alive' ||
+        (own.pool !== undefined && liveness.isLost(name))
+      )
+        continue
+      announced.push({
+        name,
+        share,
+        otherLoad: sumBy([...shares.values()], other => other.serving) - share.serving,
+      })
+    }
+    this.#takeNews(announced, pass.nowMs)
+    const hosts = announced.map(host => {
+      if (host === self || host.share.starting === 0) return host
+      const sinceMs = this.#seen.get(host.name)?.sinceMs ?? pass.nowMs
+      const isStuck = pass.hasReached(sinceMs + own.startMsMax + START_GRACE_MS)
+      return isStuck ? { ...host, share: { ...host.share, starting: 0, room: 0 } } : host
+    })
+    return { service: own.name, number: this.number, self, hosts, liveness, pass }
+  }
+
+  #takeNews(hosts: readonly Host[], nowMs: number): void {
+    const before = this.#seen
+    this.#seen = new Map()
+    for (const { name, share } of hosts) {
+      const last = before.get(name)
+      const isNews = last === undefined || !isSameShare(share, last.share)
+      if (isNews) this.#newsAtMs = nowMs
+      this.#seen.set(name, isNews ? { share, sinceMs: nowMs } : last)
+    }
+    for (const [name, { share }] of before) {
+      if (this.#seen.has(name)) continue
+      this.#newsAtMs = nowMs
+      if (share.serving > 0) this.#shortage.lose(name)
+    }
+  }
+
+  /** A host takes one replica at a time, also of different services. */
+  #mayMove({ hosts, pass }: View, world: World): boolean {
+    const isStarting =
+      pass.effects.some(effect => effect.kind === 'start') ||
+      world.services.some(service => service.replicas.some(replica => replica.state === 'starting'))
+    const isVetoed = hosts.some(({ share }) => share.vetoesMove && !share.isUnstable)
+    return !isStarting && !isVetoed && pass.hasReached(this.#newsAtMs + CALM_MS)
+  }
+}
+
+/**
+ * Returns how many of this host's starting and failed replicas are still of use. Of two starts for one
+ * place, the slower one stops. A failed replica stays until another one has taken its place.
+ */
+function neededOf({ hosts, self, number }: View): { starting: number; failed: number } {
+  const rank = leaveRankOf(self.share)
+  const better = hosts.filter(host => leaveRankOf(host.share) < rank)
+  const equal = hosts.filter(host => leaveRankOf(host.share) === rank)
+  const starting = number - total([...better, ...equal], 'serving') - total(better, 'starting')
+  return { starting, failed: starting - total(equal, 'starting') }
+}
+
+function isAtRest({ hosts, number }: View): boolean {
+  const isBusy = ({ share }: Host) =>
+    share.starting + share.failed > 0 || (leaveRankOf(share) > 0 && share.serving > 0)
+  return total(hosts, 'serving') === number && !hosts.some(isBusy)
+}
+
+function drainCauseOf({ self: { name, share }, number }: View): Cause {
+  if (leaveRankOf(share) === 0) return { code: 'too-many', number }
+  return { code: share.isEmptied ? 'host-emptied' : 'host-outdated', host: name }
+}

@@ -1,0 +1,101 @@
+/** Decides who starts the replicas that are missing. */
+import { dealStarts, type Host, leaveRankOf, total } from './line.ts'
+import type { Cause } from './world.ts'
+import type { View } from './view.ts'
+
+/** News come in bursts. After this time the hosts see the same, and deal alike. */
+const START_DELAY_MS = 300
+/** A host whose turn it is, and that starts nothing, is asked whether it is there. Later it is passed over. */
+const ASK_AFTER_MS = 200
+const PASS_OVER_AFTER_MS = 10_000
+
+/** Follows one service while it has too few replicas. */
+export class Shortage {
+  #sinceMs: number | undefined
+  #lostHost: string | undefined
+  /** The other hosts whose turn it is: since when, and how many replicas they had then. */
+  #turns = new Map<string, { sinceMs: number; replicas: number }>()
+  readonly #passedOver = new Set<string>()
+
+  /** Takes note of a host that has gone with its replicas. */
+  lose(host: string): void {
+    this.#lostHost = host
+  }
+
+  /** Returns how many replicas this host must start now. */
+  startsDue(view: View): number {
+    const { hosts, number, pass } = view
+    const staying = hosts.filter(host => leaveRankOf(host.share) === 0)
+    if (countedOn(staying) >= number) {
+      this.reset()
+      return 0
+    }
+    this.#sinceMs ??= pass.nowMs
+    // Without any replica a visitor waits. For a lost host the asks have already taken the time.
+    const isUrgent = countedOn(hosts) === 0 || view.liveness.isLost(this.#lostHost ?? '')
+    if (!isUrgent && !pass.hasReached(this.#sinceMs + START_DELAY_MS)) return 0
+    return this.#dealAndWatch(view).get(view.self.name) ?? 0
+  }
+
+  cause({ hosts, number }: View): Cause {
+    if (this.#lostHost !== undefined) return { code: 'host-lost', host: this.#lostHost }
+    if (total(hosts, 'failed') > 0) return { code: 'starts-fail' }
+    const leaving = hosts.find(({ share }) => leaveRankOf(share) > 0 && share.serving > 0)
+    if (leaving === undefined) return { code: 'too-few', number }
+    return { code: leaving.share.isEmptied ? 'host-emptied' : 'host-outdated', host: leaving.name }
+  }
+
+  reset(): void {
+    this.#sinceMs = undefined
+    this.#lostHost = undefined
+    this.#turns.clear()
+    this.#passedOver.clear()
+  }
+
+  #dealAndWatch(view: View): Map<string, number> {
+    const { hosts, self, liveness, pass } = view
+    for (const name of this.#passedOver)
+      if (!hosts.some(host => host.name === name)) this.#passedOver.delete(name)
+    for (const [name, { sinceMs }] of this.#turns)
+      if (pass.nowMs >= sinceMs + PASS_OVER_AFTER_MS) this.#passedOver.add(name)
+    const dealt = deal(view, ({ name }) => !this.#passedOver.has(name) && !liveness.isSilent(name))
+    const before = this.#turns
+    this.#turns = new Map()
+    for (const host of hosts) {
+      if (host === self || !dealt.has(host.name)) continue
+      const replicas = countedOn([host])
+      const last = before.get(host.name)
+      const turn = last?.replicas === replicas ? last : { sinceMs: pass.nowMs, replicas }
+      this.#turns.set(host.name, turn)
+      pass.wakeAt(turn.sinceMs + PASS_OVER_AFTER_MS)
+      if (pass.hasReached(turn.sinceMs + ASK_AFTER_MS)) liveness.doubt(host.name, pass)
+    }
+    return dealt
+  }
+}
+
+/** Deals the missing replicas to the hosts with room, else to barred hosts, else to outdated ones. */
+function deal(
+  { service, hosts, number }: View,
+  isInLine: (host: Host) => boolean,
+): Map<string, number> {
+  const staying = hosts.filter(host => leaveRankOf(host.share) === 0)
+  const missing = number - countedOn(staying)
+  const withRoom = staying.filter(host => host.share.room > 0 && isInLine(host))
+  if (withRoom.length > 0) return dealStarts(service, withRoom, missing)
+
+  // A barred host adds nothing to the failed replicas that the supervisors are trying again.
+  const barred = staying.filter(host => host.share.obstacle === 'starts-fail' && isInLine(host))
+  const untried = missing - total(staying, 'failed')
+  if (barred.length > 0 && untried > 0) return dealStarts(service, barred, untried)
+
+  // An old version starts only if no host with the new one serves, or is about to.
+  if (countedOn(staying) > 0 || staying.some(host => host.share.isSettling)) return new Map()
+  const outdated = hosts.filter(host => leaveRankOf(host.share) === 1)
+  const takers = outdated.filter(host => host.share.room > 0 && isInLine(host))
+  return dealStarts(service, takers, number - countedOn(outdated))
+}
+
+function countedOn(hosts: readonly Host[]): number {
+  return total(hosts, 'serving') + total(hosts, 'starting')
+}
