@@ -15,8 +15,10 @@ import type { Table } from './bench.ts'
 import { containersTable } from './containers.ts'
 import { convergenceTable } from './convergence.ts'
 import { cutTable } from './cut.ts'
+import { stepTable, wakeTable } from './demand.ts'
 import { emptyTable } from './empty.ts'
 import { enclosed } from './enclosure.ts'
+import { healTable } from './heal.ts'
 import { hundredTable } from './hundred.ts'
 import { busyTable, idleTable, packagedNode } from './idle.ts'
 import { packetsTable } from './packets.ts'
@@ -31,11 +33,14 @@ import { updatesTable } from './updates.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
 /** Some minutes more than it takes on two processors. */
-const DEADLINE_S = 2_400
+const DEADLINE_S = 2_700
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
   join: { what: 'join, leave and crash: until the traffic follows', table: actsTable },
   cut: { what: 'a host whose cables are cut', table: cutTable },
+  heal: { what: 'a power cut: until N replicas are in traffic, beside Docker Swarm', table: healTable },
+  step: { what: 'a step in the traffic: until new replicas start', table: stepTable },
+  wake: { what: 'a first request at min: 0', table: wakeTable },
   hundred: { what: '100 servers joining within 5 s', table: hundredTable },
   empty: { what: 'a balancer replaced by an empty one', table: emptyTable },
   ring: {
@@ -63,7 +68,7 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
 const HELP = `npm run bench [-- [--only TABLE,…] [--each]]
 
 Measures Muster beside a hand-made chain of Serf, handlers and HAProxy, and beside Serf.
-Everything takes about 25 minutes; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
+Everything takes about 30 minutes; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
 
   --only TABLE,…   only these tables:
 ${Object.entries(TABLES)

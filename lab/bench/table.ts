@@ -7,7 +7,7 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? upper : ((sorted[middle - 1] ?? Number.NaN) + upper) / 2
 }
 
-/** One line: medians, then the ratio ours/theirs, then the ranges. */
+/** One line: medians, then the ratio ours/theirs, then the ranges. Without `theirs`, only our figures. */
 export function row(
   name: string,
   ours: readonly number[],
@@ -15,6 +15,8 @@ export function row(
   digits = 0,
 ): string {
   const [a, b] = [median(ours), median(theirs)]
+  if (theirs.length === 0)
+    return `${name.padEnd(42)}${a.toFixed(digits).padStart(11).padEnd(33)}   ${range(ours, digits)}`
   const cells = [a.toFixed(digits), b.toFixed(digits), ratio(a, b)].map(cell => cell.padStart(11))
   return `${name.padEnd(42)}${cells.join('')}   ${range(ours, digits)} / ${range(theirs, digits)}`
 }

@@ -20,7 +20,7 @@ import type { Tier } from './tier.ts'
 import { eventually } from './wait.ts'
 
 const run = promisify(execFile)
-const IMAGE = 'muster-empty'
+export const EMPTY_IMAGE = 'muster-empty'
 /** A tar file without entries. */
 const EMPTY_TAR = Buffer.alloc(1024)
 const CGROUPS = '/sys/fs/cgroup'
@@ -54,16 +54,21 @@ export class HostEngines implements Disposable {
     return join(this.#directoryOf(host), 'socket')
   }
 
+  /** The files and folders of this machine that a container needs for `tier.webapp`. */
+  get paths(): string[] {
+    const { node, webapp } = this.#tier
+    const paths = ['/usr', '/lib', '/lib64', node, dirname(dirname(webapp)), this.#ledger.path]
+    return [...new Set(paths)].filter(existsSync)
+  }
+
   /** Turns the settings of a process that runs `tier.webapp` into those of a container. */
   containerOf(service: { readonly env: object }): object {
-    const { node, webapp, ports } = this.#tier
-    const paths = ['/usr', '/lib', '/lib64', node, dirname(dirname(webapp)), this.#ledger.path]
     return {
       ...service,
-      image: IMAGE,
-      port: ports.web,
+      image: EMPTY_IMAGE,
+      port: this.#tier.ports.web,
       env: { ...service.env, HOST: '0.0.0.0', SERVER_LEDGER: this.#ledger.path },
-      volumes: [...new Set(paths)].filter(existsSync).map(path => `${path}:${path}:ro`),
+      volumes: this.paths.map(path => `${path}:${path}:ro`),
     }
   }
 
@@ -77,14 +82,19 @@ export class HostEngines implements Disposable {
     const cgroups = [`--cgroup-parent=/${this.#cgroup}`, '--exec-opt=native.cgroupdriver=cgroupfs']
     const dockerd = this.#tier.run(`docker-${host}`, dockerdCommand(directory, ...cgroups), {}, host)
     const hasEnded = () => dockerd.child.exitCode !== null || dockerd.child.signalCode !== null
-    await eventually(async () => hasEnded() || (await this.#docker(host, 'version')), Boolean)
+    await eventually(async () => hasEnded() || (await this.docker(host, 'version')), Boolean)
     if (hasEnded()) throw new Error(`dockerd has ended:\n${dockerd.output.slice(-2000)}`)
-    if (isNew) await this.#docker(host, 'import', this.#imagePath, IMAGE)
+    if (isNew) await this.docker(host, 'import', this.#imagePath, EMPTY_IMAGE)
+  }
+
+  /** Runs the command `docker` for a host's engine. @returns its output */
+  async docker(host: number, ...args: string[]): Promise<string> {
+    return (await run(programPath('docker'), [`--host=unix://${this.socketOf(host)}`, ...args])).stdout
   }
 
   /** The number of containers that a host's engine runs. */
   async containers(host: number): Promise<number> {
-    return (await this.#docker(host, 'ps', '--quiet')).split('\n').filter(Boolean).length
+    return (await this.docker(host, 'ps', '--quiet')).split('\n').filter(Boolean).length
   }
 
   /** The ids of all POSTs that containers have executed. */
@@ -111,10 +121,6 @@ export class HostEngines implements Disposable {
 
   #directoryOf(host: number): string {
     return join(this.#tier.directory, `docker-${host}`)
-  }
-
-  async #docker(host: number, ...args: string[]): Promise<string> {
-    return (await run(programPath('docker'), [`--host=unix://${this.socketOf(host)}`, ...args])).stdout
   }
 }
 
