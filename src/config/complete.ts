@@ -1,6 +1,13 @@
 import { isIP } from 'node:net'
 import { type Address, messageOf } from '../base/index.ts'
-import { isBalancer, poolsIn, poolTag, withBalancerRole } from '../cluster/tags/tags.ts'
+import {
+  isBalancer,
+  poolsIn,
+  poolTag,
+  scaledServicesIn,
+  shareTag,
+  withBalancerRole,
+} from '../cluster/tags/tags.ts'
 import { replicasOf, type ServiceSpec } from '../supervisor/index.ts'
 import { parseHandler } from '../handlers/index.ts'
 import type { ConfigWorld } from './drivers/world.ts'
@@ -200,6 +207,8 @@ function tagsOf(
     )
   for (const key of poolsIn(node.tags).map(poolTag))
     report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.pool`)
+  for (const key of scaledServicesIn(node.tags).map(shareTag))
+    report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.scale`)
   const usesTagsFile = tags_file !== undefined && engine === 'muster'
   const tags = usesTagsFile ? readTagsFile(tags_file, world, report) : node.tags
   // Members find the balancers by this role.

@@ -14,8 +14,8 @@ import {
   text,
 } from '../base/schema.ts'
 import { balancer } from '../haproxy/config/schema.ts'
-import { hostPortOf } from '../supervisor/index.ts'
-import { service } from '../supervisor/schema.ts'
+import { hostPortOf, replicaNumber } from '../supervisor/index.ts'
+import { service, type ServiceSettings } from '../supervisor/schema.ts'
 import { cluster } from './cluster.ts'
 
 /** The facilities that Serf knows, in the order of RFC 5424, section 6.2.1. */
@@ -34,9 +34,9 @@ export function facilityNumber(facility: string): number {
 const LEVEL_RULE = 'takes trace, debug, info, warn or error'
 
 /** True if `other` is the name of another instance of the service `name`, such as `web-2`. */
-function isReplica(other: string, name: string, replicas: number): boolean {
-  const number = Number(other.startsWith(`${name}-`) ? other.slice(name.length + 1) : 0)
-  return number >= 2 && number <= replicas
+function isReplica(other: string, name: string, { replicas, scale }: ServiceSettings): boolean {
+  const number = replicaNumber(name, other) ?? 0
+  return number >= 2 && (scale !== undefined || number <= replicas)
 }
 
 const services = mapOf(service).transform((all, context) => {
@@ -44,7 +44,7 @@ const services = mapOf(service).transform((all, context) => {
   const nameByPort = new Map<number, string>()
   for (const [name, settings] of Object.entries(all)) {
     const port = settings.image === undefined ? settings.port : hostPortOf(settings)
-    const replicas = Object.keys(all).filter(other => isReplica(other, name, settings.replicas))
+    const replicas = Object.keys(all).filter(other => isReplica(other, name, settings))
     for (const other of replicas) problem([other], `services.${name} has an instance with this name`)
     if (name === 'haproxy') problem([name], 'this name is reserved for the HAProxy of "balancer"')
     if (name === 'access') problem([name], 'this name is reserved for the access log of "balancer"')

@@ -4,7 +4,7 @@ import { asMap, asText, decodeMsgpack, encodeMsgpack, ifValid } from '../codec/i
 export type Tags = Readonly<Record<string, string>>
 
 /** The size limit of memberlist's Meta field, which contains the encoded tags. */
-const TAGS_BYTES_MAX = 512
+export const TAGS_BYTES_MAX = 512
 
 /** The encoded tags are longer than 512 bytes. No tags were changed. */
 export class TagsTooLargeError extends MusterError {

@@ -48,11 +48,6 @@ const volume = line
   )
   .register(pathSchemas, { isPath: 'with-dot' })
 
-/** False if the volume has the option `ro`, alone or as in `:ro,z`. */
-export function isWritable(mount: string): boolean {
-  return mount.split(':')[2]?.split(',').includes('ro') !== true
-}
-
 const UNITS = { b: 1, k: 2 ** 10, m: 2 ** 20, g: 2 ** 30 } as const
 const bytes = z
   .union([z.int(), text.regex(/^\d+(?:\.\d+)?\s*[bkmg]?b?$/i, 'takes a size such as 512m')])

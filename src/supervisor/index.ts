@@ -14,9 +14,11 @@ export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
 export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
 export {
   endpointOf,
+  hasFixedPort,
   hostPortOf,
   makeServiceSpec,
   readinessOf,
+  replicaNumber,
   replicasOf,
   specOf,
   startsFirst,

@@ -15,7 +15,8 @@ import {
 } from '../base/schema.ts'
 import { HOST_REPLICAS_MAX } from '../placement/index.ts'
 import { type ServiceScale, serviceScale } from '../placement/schema.ts'
-import { containerKeys, isWritable, pairs } from './container-schema.ts'
+import { containerKeys, pairs } from './container-schema.ts'
+import { isWritable } from './spec.ts'
 import { hasClosedQuotes } from './words.ts'
 
 export const SIGNALS = [

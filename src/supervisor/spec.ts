@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { ProbeTarget } from '../base/index.ts'
 import type { ServiceSettings } from './schema.ts'
+import { HOST_REPLICAS_MAX } from '../placement/index.ts'
 
 /**
  * The part of Muster that a service belongs to: `configuration` for the services of `muster.yaml`, or
@@ -9,7 +10,10 @@ import type { ServiceSettings } from './schema.ts'
  */
 export type Owner = string
 
-/** A service to run: its settings, and options that are not in `muster.yaml`. */
+/**
+ * A service to run: its settings, and options that are not in `muster.yaml`. A service with `scale` is a
+ * template: only the replicas run that `Supervisor.addReplica` has added.
+ */
 export type ServiceSpec = Omit<ServiceSettings, 'port' | 'replicas'> & {
   /** Also the beginning of the names of the service's files. */
   readonly name: string
@@ -55,7 +59,7 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
   const hostPort = containerPort === undefined ? port : hostPortOf(settings)
   const hasAutoPort = hostPort === 'auto'
   // Two instances of a database must not use one folder. With several replicas, they do so anyway.
-  const ownsData = replicas === 1 && settings.volumes?.some(volume => !volume.endsWith(':ro')) === true
+  const ownsData = replicas === 1 && settings.volumes?.some(isWritable) === true
   return {
     ...others,
     name,
@@ -67,11 +71,40 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
   }
 }
 
-/** Returns the specifications of all instances of a service: `web`, `web-2`, `web-3` … */
+/** Returns the specifications of all instances of a service: `web`, `web-2`, `web-3` … With `scale`, only the template. */
 export function replicasOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
   const first = specOf(name, settings, ip)
-  const others = Array.from({ length: settings.replicas - 1 }, (_, index) => `${name}-${index + 2}`)
-  return [first, ...others.map(other => ({ ...first, name: other, replicaOf: name }))]
+  return Array.from({ length: settings.replicas }, (_, index) =>
+    replicaSpec(first, replicaName(name, index + 1)),
+  )
+}
+
+/** Returns `web` for the number 1, and `web-2` for 2. */
+export function replicaName(service: string, number: number): string {
+  return number === 1 ? service : `${service}-${number}`
+}
+
+/** Returns 1 for `web`, and 2 for `web-2`. Undefined if no replica of the service can have this name. */
+export function replicaNumber(service: string, name: string): number | undefined {
+  const number = name === service ? 1 : Number(name.slice(service.length + 1))
+  const isValid = Number.isInteger(number) && number >= 1 && number <= HOST_REPLICAS_MAX
+  return isValid && replicaName(service, number) === name ? number : undefined
+}
+
+export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
+  return name === first.name ? first : { ...first, name, replicaOf: first.name }
+}
+
+/** False if a volume has the option `ro`, alone or as in `:ro,z`. */
+export function isWritable(volume: string): boolean {
+  return volume.split(':')[2]?.split(',').includes('ro') !== true
+}
+
+/** True if two instances would need the same port of the host. */
+export function hasFixedPort({ port, hasAutoPort, ports = [] }: ServiceSpec): boolean {
+  return (
+    (port !== undefined && hasAutoPort !== true) || ports.some(({ outside }) => outside !== undefined)
+  )
 }
 
 /** Returns the port of this host where balancers reach a container. */
@@ -177,13 +210,22 @@ export function startsFirst({ image, port, hasAutoPort, ports = [], ownsData }: 
   return hasAutoPort === true || (image !== undefined && port === undefined)
 }
 
-/** True if only the weight, the stop settings or `release` differ. Such a change needs no restart. */
+/** True if only the weight, the stop settings, `scale` or `release` differ. Such a change needs no restart. */
 export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
   const relevant = (spec: ServiceSpec) => {
     const port = spec.hasAutoPort ? undefined : spec.port
     const variables = { env: variablesOf(spec), envFiles: undefined }
     const release = { release: undefined, release_timeout: undefined }
-    return { ...spec, ...variables, ...release, weight: 0, stop: undefined, port, ownsData: undefined }
+    return {
+      ...spec,
+      ...variables,
+      ...release,
+      weight: 0,
+      stop: undefined,
+      scale: undefined,
+      port,
+      ownsData: undefined,
+    }
   }
   return isDeepStrictEqual(relevant(a), relevant(b))
 }

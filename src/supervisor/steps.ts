@@ -16,6 +16,8 @@ export interface ManagedService {
   readonly hasNewConfig: boolean
   /** True if an operator has asked for a new instance. */
   readonly mustRestart: boolean
+  /** True for a replica that the ring no longer needs. */
+  readonly isSurplus?: boolean
   /** Why the next instance cannot be prepared. Undefined: it can, or nobody has tried. */
   readonly successorProblem?: string | undefined
 }
@@ -42,17 +44,19 @@ export type Difference = 'changed' | 'gone'
  * Compares the managed services with the wanted ones, and returns the next steps.
  * - A service does not start while an outdated service uses the same port. Otherwise the
  *   readiness probe could reach the outdated service.
- * - Outdated services without traffic are stopped immediately.
+ * - Outdated services without traffic are stopped immediately. So are surplus replicas.
  * - With `port: auto`, a new instance starts first. The outdated one stops when that is ready.
  * - Changed services with traffic are replaced one at a time. After that, services that are no
  *   longer wanted are stopped. Before each step, all new services must be ready. So a broken
  *   configuration stops at most one service.
  * @param canStopSafely if false, outdated services with traffic keep running
+ * @param keepsRemoved if true, services that are no longer wanted keep running, unless another needs their port
  */
 export function nextSteps(
   wanted: readonly ServiceSpec[],
   managed: readonly ManagedService[],
   canStopSafely: boolean,
+  keepsRemoved = false,
 ): Step[] {
   const wantedByName = new Map(wanted.map(spec => [spec.name, spec]))
   const differenceOf = (service: ManagedService) =>
@@ -84,13 +88,16 @@ export function nextSteps(
     .toSorted(
       (a, b) => Number(a.successorProblem !== undefined) - Number(b.successorProblem !== undefined),
     )
-  const nextToStop = changed.length > 0 ? changed.slice(0, 1) : withTraffic
+  const holders = startSteps.flatMap(step => (step.kind === 'wait-for-port' ? step.holder : []))
+  const removed = withTraffic.filter(({ spec }) => !keepsRemoved || holders.includes(spec.name))
+  const nextToStop = changed.length > 0 ? changed.slice(0, 1) : removed
 
   const stopOrRemove = ({ key, state }: ManagedService): Step => {
     return { kind: state === 'stopped' ? 'remove' : 'stop', key }
   }
   const stopOrWait = (service: ManagedService): Step => {
     const { key, spec } = service
+    if (canStopSafely && service.isSurplus === true) return stopOrRemove(service)
     if (!canStopSafely || isStepRunning || !nextToStop.includes(service))
       return { kind: 'wait-for-ready', key, unready }
     const hasSuccessor = current.some(other => other.spec.name === spec.name)

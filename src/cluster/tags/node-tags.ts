@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { groupBy, type Log, messageOf } from '../../base/index.ts'
-import { type Engine, encodeTags, TagsTooLargeError } from '../../serf/index.ts'
+import { encodeTags, type Engine, TAGS_BYTES_MAX, TagsTooLargeError } from '../../serf/index.ts'
 import {
   type ServiceEndpoint,
   type ServiceSpec,
@@ -11,7 +11,7 @@ import {
 import type { TagsFile } from '../drivers/tags-file.ts'
 import { hostsOf, otherBalancers } from './balancers.ts'
 import { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, shortenPoolTag } from './endpoints.ts'
-import { CONTAINER_TAG, poolTag, ROUTES_TAG, type Tags } from './tags.ts'
+import { CONTAINER_TAG, isBalancer, poolTag, ROUTES_TAG, shareTag, type Tags } from './tags.ts'
 
 interface OwnEndpoint extends ServiceEndpoint {
   readonly state: 'down' | 'ready' | 'draining'
@@ -74,7 +74,10 @@ export class NodeTags {
       return [{ ...endpoint, weight, state: this.#stateOf(status) }]
     })
     const containers = this.#fittingContainers()
-    const pools = [...running, ...configured, ...containers].map(({ pool }) => pool)
+    const pools = [
+      ...[...running, ...configured, ...containers].map(({ pool }) => pool),
+      ...scaledPools(this.#specs),
+    ]
     const ownTags = this.#tagsWithoutPools()
     const endpoints = [...running, ...containers]
     const tags = withPools(ownTags, pools, endpoints)
@@ -119,6 +122,17 @@ export class NodeTags {
     void this.announce()
   }
 
+  /** Returns how many replicas of one service the tags can list. All services with `scale` get the same room. */
+  replicasMax(): number {
+    const others = this.#specs.filter(
+      ({ scale, hasAutoPort }) => scale === undefined && hasAutoPort === true,
+    )
+    const bytes =
+      encodeTags(longestTags(this.#ownTags, this.#specs, [])).length + others.length * ENDPOINT_BYTES
+    const free = Math.max(0, TAGS_BYTES_MAX - bytes - (isBalancer(this.#ownTags) ? BALANCER_BYTES : 0))
+    return 1 + Math.floor(free / ENDPOINT_BYTES / Math.max(1, scaledPools(this.#specs).length))
+  }
+
   /** Announces a service as draining until a restart gives it another `Instance.id`. */
   drain(service: string, instanceId: string): void {
     this.#draining.set(service, instanceId)
@@ -152,7 +166,7 @@ export class NodeTags {
     const { supervisor, file } = this.#deps
     const running = supervisor.services().flatMap(({ endpoint }) => endpoint ?? [])
     const all = [...running, ...endpointsOf(this.#specs), ...this.#containers]
-    const poolTags = new Set(all.map(({ pool }) => poolTag(pool)))
+    const poolTags = new Set([...all.map(({ pool }) => pool), ...scaledPools(this.#specs)].map(poolTag))
     const isOwn = (key: string) => !poolTags.has(key) && !Object.hasOwn(this.#allScaleTags(), key)
     const ownTags = Object.fromEntries(Object.entries(tags).filter(([key]) => isOwn(key)))
     assertTagsFit(ownTags, this.#specs)
@@ -194,7 +208,8 @@ export class NodeTags {
   }
 
   #tagsWithoutPools(): Tags {
-    const endsServers = this.#deps.isMainOfContainer === true && endpointsOf(this.#specs).length > 0
+    const hasServers = endpointsOf(this.#specs).length + scaledPools(this.#specs).length > 0
+    const endsServers = this.#deps.isMainOfContainer === true && hasServers
     const withScale = { ...this.#ownTags, ...this.#allScaleTags() }
     const needed = doFit(withScale) ? withScale : this.#ownTags
     if (this.#routes === undefined && !endsServers) return needed
@@ -240,6 +255,10 @@ export class NodeTags {
 
 /** A pool with ranges has room for at least this many endpoints. */
 const RANGES_MIN = 8
+/** The length of `+20001!`, of a long share, and of what a balancer usually says about replicas. */
+const ENDPOINT_BYTES = 7
+const SHARE_BYTES = 40
+const BALANCER_BYTES = 80
 
 /**
  * Checks that the tags fit into 512 bytes even when all services drain, which makes the tags
@@ -252,12 +271,37 @@ export function assertTagsFit(
   services: readonly ServiceSpec[],
   containers: readonly ServiceEndpoint[] = [],
 ): void {
+  encodeTags(longestTags(ownTags, services, containers))
+}
+
+/** A service with `scale` counts with its share and two endpoints. */
+function longestTags(
+  ownTags: Tags,
+  services: readonly ServiceSpec[],
+  containers: readonly ServiceEndpoint[],
+): Tags {
   const pools = groupBy([...endpointsOf(services), ...containers], ({ pool }) => pool)
   const counted = [...pools.values()].flatMap(endpoints =>
     endpoints.length > ENDPOINTS_WITHOUT_RANGES_MAX ? endpoints.slice(0, RANGES_MIN) : endpoints,
   )
   const longest = counted.map((endpoint): OwnEndpoint => ({ ...endpoint, state: 'draining' }))
-  encodeTags(withPools(ownTags, [...pools.keys()], longest))
+  const shares = services
+    .filter(({ scale }) => scale !== undefined)
+    .map(({ name, pool = '' }) => {
+      const bytes =
+        SHARE_BYTES + (pool === name ? 0 : pool.length) + (pool === '' ? 0 : 2 * ENDPOINT_BYTES)
+      return [shareTag(name), '.'.repeat(bytes)] as const
+    })
+  return withPools(
+    { ...ownTags, ...Object.fromEntries(shares) },
+    [...pools.keys(), ...scaledPools(services)],
+    longest,
+  )
+}
+
+/** Returns the pools of the services with `scale`. They have a tag also while this host runs no replica. */
+function scaledPools(services: readonly ServiceSpec[]): string[] {
+  return services.flatMap(({ scale, pool }) => (scale === undefined ? [] : (pool ?? [])))
 }
 
 /** Removes endpoints from the longest tag of a pool until all tags fit. */

@@ -36,6 +36,10 @@ export interface ServiceStatus {
   readonly reason: ServiceReason | undefined
   /** Number of restarts by the restart policy. */
   readonly restarts: number
+  /** Number of runs in a row that were shorter than `restart.stable`. At least 1. */
+  readonly failures?: number
+  /** True for a replica that stops because the ring no longer needs it. */
+  readonly isSurplus?: boolean
   /** True if an earlier agent started this instance. */
   readonly adopted: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
@@ -90,6 +94,7 @@ export class Service implements ManagedService {
   spec: ServiceSpec
   hasNewConfig: boolean
   mustRestart = false
+  isSurplus = false
   successorProblem: string | undefined
   wasReady = false
   /** True during adoption and removal. The supervisor takes no steps for a busy service. */
@@ -147,8 +152,8 @@ export class Service implements ManagedService {
   }
 
   get status(): ServiceStatus {
-    const { state, reason, restarts, failure } = this.#core
-    const { owner, spec } = this
+    const { state, reason, restarts, failure, failures } = this.#core
+    const { owner, spec, isSurplus } = this
     const instance = this.#instance
     return {
       name: spec.name,
@@ -159,6 +164,8 @@ export class Service implements ManagedService {
       since: this.#since,
       reason,
       restarts,
+      failures,
+      isSurplus,
       adopted: this.#isAdopted,
       difference: this.#difference,
       spec,
@@ -187,10 +194,16 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
+  /** The ring has enough other replicas, so this one waits for no turn. */
+  markSurplus(): void {
+    this.isSurplus = true
+    this.#turn?.abort()
+  }
+
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
   async waitForTurn(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#turn?.abort()
-    if (!this.wasReady || this.state !== 'ready') return
+    if (!this.wasReady || this.state !== 'ready' || this.isSurplus) return
     const turn = new AbortController()
     this.#turn = turn
     const signals = limit === undefined ? [turn.signal] : [turn.signal, limit]

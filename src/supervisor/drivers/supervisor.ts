@@ -18,6 +18,9 @@ import {
   placeholderSpec,
   RELEASE_SUFFIX,
   releaseSpecOf,
+  replicaName,
+  replicaNumber,
+  replicaSpec,
   type ServiceSpec,
 } from '../spec.ts'
 import { type Difference, differenceFrom, nextSteps, type Step } from '../steps.ts'
@@ -35,6 +38,7 @@ import { pathsOf, ProcessRuntime, recordedOwners } from './process/process-runti
 import { isContainerRunning } from './process/record.ts'
 import { ReleaseRun } from './release-run.ts'
 import { type Drainer, Service, type ServiceStatus } from './service.ts'
+import { HOST_REPLICAS_MAX } from '../../placement/index.ts'
 
 export interface SupervisorConfig {
   /** Directory for records, locks and logs. The next agent must use the same directory. */
@@ -93,7 +97,15 @@ export class Supervisor implements AsyncDisposable {
   readonly #config: SupervisorConfig
   readonly #deps: Deps
   readonly #lock: FileLock
+  /** The lists of `setServices`. */
+  readonly #configured = new Map<Owner, readonly ServiceSpec[]>()
+  /** The same lists with replicas in place of their templates. */
   readonly #wanted = new Map<Owner, readonly ServiceSpec[]>()
+  /** The names of the wanted replicas of all services with `scale`. */
+  readonly #replicas = new Set<string>()
+  /** Replicas of an earlier agent. They are adopted if they run, but not started. */
+  readonly #recordedReplicas = new Set<string>()
+  #keepsRemoved = false
   /** Owners whose services must not start before the next call of `setServices`. */
   readonly #stoppedOwners = new Set<Owner>()
   /** By `Service.key`. */
@@ -131,9 +143,9 @@ export class Supervisor implements AsyncDisposable {
     return [...this.#services.values()].map(service => service.status)
   }
 
-  /** Returns the last list of `setServices`. */
+  /** Returns the last list of `setServices`. It has the template of a service with `scale`, not the replicas. */
   wanted(owner: Owner): readonly ServiceSpec[] {
-    return this.#wanted.get(owner) ?? []
+    return this.#configured.get(owner) ?? []
   }
 
   /** @returns a function that removes the listener */
@@ -164,20 +176,23 @@ export class Supervisor implements AsyncDisposable {
    * until they are ready. Output listeners that are added later can miss lines.
    * @throws StateDirError. Then nothing has changed
    */
-  async setServices(owner: Owner, services: readonly ServiceSpec[]): Promise<void> {
-    this.assertPathsValid(services)
+  async setServices(owner: Owner, configured: readonly ServiceSpec[]): Promise<void> {
+    this.assertPathsValid(configured)
     if (this.#closing !== undefined) return
     const isFirstCall = !this.#wanted.has(owner)
-    this.#wanted.set(owner, services)
-    // New stop settings also apply to running services.
-    for (const { name, stop } of services)
-      for (const service of this.#named(name)) service.spec = { ...service.spec, stop }
-    this.#stoppedOwners.delete(owner)
     // The first call also adopts the unwanted services of an earlier agent, to stop them.
-    const keys = isFirstCall ? this.#recordedKeysOf(owner, services) : []
+    const keys = isFirstCall ? this.#recordedKeysOf(owner, configured) : []
+    if (owner === 'configuration')
+      this.#findReplicas(configured, keys.filter(key => !key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
+    this.#configured.set(owner, configured)
+    const services = this.#updateWanted(owner)
+    // New stop settings and limits also apply to running services.
+    for (const { name, stop, scale } of services)
+      for (const service of this.#named(name)) service.spec = { ...service.spec, stop, scale }
+    this.#stoppedOwners.delete(owner)
     const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))
     for (const name of keys.filter(key => key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
-      this.#addRelease(services.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')
+      this.#addRelease(configured.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')
     const unwanted = recorded.map(serviceOf).filter(name => !services.some(spec => spec.name === name))
     const missing = [...services, ...unwanted.map(placeholderSpec)].filter(
       ({ name }) => this.#named(name).length === 0,
@@ -189,15 +204,71 @@ export class Supervisor implements AsyncDisposable {
     await this.#add(new Map(added), owner, !isFirstCall)
   }
 
+  /** Returns the instances of a configured service: `web`, `web-2` … A replica has two while it is replaced. */
+  replicasOf(service: string): ServiceStatus[] {
+    const all = [...this.#services.values()].filter(({ owner }) => owner === 'configuration')
+    return all
+      .filter(({ spec }) => replicaNumber(service, spec.name) !== undefined)
+      .map(({ status }) => status)
+  }
+
+  /**
+   * Starts one more replica of a service with `scale`. It needs no registry if the engine has the image.
+   * @returns its name. Undefined if there is no such service, or the services have been stopped
+   */
+  addReplica(service: string): string | undefined {
+    const template = this.wanted('configuration').find(
+      ({ name, scale }) => name === service && scale !== undefined,
+    )
+    const isEnding = this.#closing !== undefined || this.#stoppedOwners.has('configuration')
+    if (template === undefined || isEnding) return undefined
+    const names = Array.from({ length: HOST_REPLICAS_MAX }, (_, index) =>
+      replicaName(service, index + 1),
+    )
+    const name = names.find(free => !this.#replicas.has(free) && this.#named(free).length === 0)
+    if (name === undefined) return undefined
+    this.#replicas.add(name)
+    this.#updateWanted('configuration')
+    this.#add(new Map([[name, replicaSpec(template, name)]]), 'configuration', false).catch(
+      (failure: unknown) =>
+        this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a replica'),
+    )
+    return name
+  }
+
+  /** Drains and stops a replica, without a wait for other services of this host. */
+  removeReplica(name: string): void {
+    this.#replicas.delete(name)
+    this.#updateWanted('configuration')
+    for (const service of this.#named(name)) service.markSurplus()
+    this.#schedule()
+  }
+
+  /**
+   * If the configuration gains or loses a service with `scale`, removed services keep running until this
+   * call. Their successors may start on other hosts, which the supervisor does not see.
+   */
+  allowRemoving(): void {
+    if (this.#keepsRemoved) this.#schedule()
+    this.#keepsRemoved = false
+  }
+
+  /** Gets a service's image, unless the engine has it. @throws EngineError, EngineUnreachableError */
+  async pullImageOf({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
+    if (image !== undefined) await pullImage(this.#engine, image, isAlwaysPulled, this.#ended.signal)
+  }
+
   /** @throws StateDirError if the name of a service makes a path too long */
   assertPathsValid(services: readonly ServiceSpec[]): void {
-    for (const { name, release } of services)
+    for (const { name, release, scale } of services) {
       this.#pathsOf(release === undefined ? name : `${name}${RELEASE_SUFFIX}`)
+      if (scale !== undefined) this.#pathsOf(`${replicaName(name, HOST_REPLICAS_MAX)}.2`)
+    }
   }
 
   /** Returns the services that `setServices` would change. */
   preview(owner: Owner, next: readonly ServiceSpec[]): { name: string; change: 'new' | Difference }[] {
-    const current = this.#wanted.get(owner) ?? []
+    const current = this.wanted(owner)
     const added = next.filter(({ name }) => !current.some(spec => spec.name === name))
     const changed = current.flatMap(spec => {
       const wanted = next.find(({ name }) => name === spec.name)
@@ -319,9 +390,46 @@ export class Supervisor implements AsyncDisposable {
     return [...this.#services.values()].filter(({ spec }) => spec.name === name)
   }
 
+  /** Takes what runs under a replica's name as a replica, so that a change to `scale` restarts nothing. */
+  #findReplicas(configured: readonly ServiceSpec[], recorded: readonly string[]): void {
+    const templatesIn = (specs: readonly ServiceSpec[]) =>
+      specs
+        .filter(({ scale }) => scale !== undefined)
+        .map(({ name }) => name)
+        .sort()
+    const templates = templatesIn(configured)
+    if (templates.join() !== templatesIn(this.wanted('configuration')).join()) this.#keepsRemoved = true
+    const isReplica = (name: string) =>
+      templates.some(service => replicaNumber(service, name) !== undefined)
+    const running = [...this.#services.values()]
+      .filter(({ owner, isSurplus }) => owner === 'configuration' && !isSurplus)
+      .map(({ spec }) => spec.name)
+    const names = [...this.#replicas, ...running, ...recorded].filter(isReplica)
+    this.#replicas.clear()
+    for (const name of names) this.#replicas.add(name)
+    for (const name of recorded.filter(isReplica)) this.#recordedReplicas.add(name)
+  }
+
+  #updateWanted(owner: Owner): ServiceSpec[] {
+    const replicasOf = (template: ServiceSpec) =>
+      [...this.#replicas]
+        .filter(name => replicaNumber(template.name, name) !== undefined)
+        .map(name => replicaSpec(template, name))
+    const wanted = this.wanted(owner).flatMap(spec =>
+      spec.scale === undefined ? spec : replicasOf(spec),
+    )
+    this.#wanted.set(owner, wanted)
+    return wanted
+  }
+
   /** A damaged record names no owner. It belongs to the owner that wants a service of its name. */
   #recordedKeysOf(owner: Owner, wanted: readonly ServiceSpec[]): string[] {
-    const isWanted = (key: string) => wanted.some(({ name }) => name === serviceOf(key))
+    const isWanted = (key: string) =>
+      wanted.some(({ name, scale }) =>
+        scale === undefined
+          ? name === serviceOf(key)
+          : replicaNumber(name, serviceOf(key)) !== undefined,
+      )
     return [...recordedOwners(this.#config.stateDir)]
       .filter(([key, recorded]) => (recorded === undefined ? isWanted(key) : recorded === owner))
       .map(([key]) => key)
@@ -357,6 +465,10 @@ export class Supervisor implements AsyncDisposable {
   async #begin(added: readonly Service[]): Promise<void> {
     await Promise.all(added.map(({ adopting }) => adopting))
     await this.#removeDuplicates(added)
+    for (const { spec } of added) {
+      const hasEnded = this.#named(spec.name).every(({ state }) => state === 'stopped')
+      if (this.#recordedReplicas.delete(spec.name) && hasEnded) this.removeReplica(spec.name)
+    }
     for (const service of added) service.isBusy = false
     this.#reconcile()
   }
@@ -450,7 +562,12 @@ export class Supervisor implements AsyncDisposable {
       service => service.owner === owner && !service.isBusy,
     )
     const canStopSafely = owner !== 'configuration' || this.#drainer !== undefined
-    return nextSteps(this.#wanted.get(owner) ?? [], owned, canStopSafely)
+    return nextSteps(
+      this.#wanted.get(owner) ?? [],
+      owned,
+      canStopSafely,
+      owner === 'configuration' && this.#keepsRemoved,
+    )
   }
 
   #perform(step: Step): void {
@@ -477,7 +594,10 @@ export class Supervisor implements AsyncDisposable {
     const { difference, pid, name } = service.status
     if (difference === undefined || this.#stoppedOwners.has(service.owner)) return
     if (service.state === 'stopping' || this.#closing !== undefined) return
-    this.#deps.log.info({ service: name, pid }, STOP_REASONS[difference])
+    this.#deps.log.info(
+      { service: name, pid },
+      STOP_REASONS[service.isSurplus ? 'surplus' : difference],
+    )
     service.stop(drainer)
   }
 
@@ -486,7 +606,7 @@ export class Supervisor implements AsyncDisposable {
     const next = this.#wanted.get(service.owner)?.find(({ name }) => name === service.spec.name)
     if (next?.image === undefined || service.state !== 'ready') return true
     try {
-      await pullImage(this.#engine, next.image, next.pull_policy === 'always', this.#ended.signal)
+      await this.pullImageOf(next, next.pull_policy === 'always')
       service.successorProblem = undefined
       return true
     } catch (failure) {
@@ -511,6 +631,7 @@ export class Supervisor implements AsyncDisposable {
     this.#services.delete(service.key)
     if (this.#closing !== undefined || this.#stoppedOwners.has(service.owner)) return
     await this.#addWanted(service)
+    if (service.isSurplus) this.#changes.notify(service.status) // its name and its port are free now
     this.#schedule()
   }
 
@@ -569,6 +690,7 @@ export class Supervisor implements AsyncDisposable {
 
 const STOP_REASONS = {
   changed: 'replacing a service; draining and stopping the old instance',
+  surplus: 'a replica is no longer needed here; draining and stopping it',
   gone: 'a service is no longer configured; draining and stopping it',
 } as const
 
