@@ -4,7 +4,7 @@ import type { ServiceReason, Supervisor } from '../supervisor/index.ts'
 import type { Configuring } from './apply/configuring.ts'
 import { otherBalancers } from '../cluster/index.ts'
 import type { Components } from './component.ts'
-import type { HostServices } from './services/services.ts'
+import { type HostServices, turnMsOf } from './services/services.ts'
 
 interface AgentParts {
   readonly node: string
@@ -81,7 +81,7 @@ export class Agent {
    */
   async leave(): Promise<void> {
     this.#isLeaving = true
-    await this.#parts.components.prepareToLeave()
+    await this.#parts.components.prepareToLeave(this.#forceStop.signal)
     await this.#parts.services.stopAll({ drain: true, forceStop: this.#forceStop.signal })
     await this.#leaveCluster()
   }
@@ -150,10 +150,14 @@ export class Agent {
   }
 
   async #stopAll({ leave }: { readonly leave: boolean }, drainMsMax?: number): Promise<void> {
-    const { services, supervisor, components, log } = this.#parts
+    const { services, supervisor, components, clock, log } = this.#parts
     const { signal } = this.#forceStop
-    await components.prepareToLeave()
-    await services.stopAll({ drain: leave, forceStop: signal, drainMsMax })
+    const sinceMs = clock.nowMs()
+    const impatience = new AbortController()
+    const timer = clock.after(leave ? turnMsOf(drainMsMax) : 0, () => impatience.abort())
+    await components.prepareToLeave(AbortSignal.any([signal, impatience.signal]))
+    timer.cancel()
+    await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs })
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the ring; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])

@@ -12,8 +12,11 @@ export interface Component {
   readonly api?: Partial<Handlers>
   /** Returns the problems for `status`, `doctor` and the dashboard. */
   warnings?(): readonly Warning[]
-  /** Runs before the services are drained and this node leaves the ring. Can be called twice. */
-  prepareToLeave?(): void | Promise<void>
+  /**
+   * Runs before the services are drained and this node leaves the ring. Can be called twice.
+   * @param patience aborted when the part must not wait any longer, perhaps from the beginning
+   */
+  prepareToLeave?(patience: AbortSignal): void | Promise<void>
   /**
    * Stops the part's processes, or lets go of them. For `stop`, the services have ended and this node
    * has left the ring by then.
@@ -48,8 +51,8 @@ export class Components {
     return this.#all.flatMap(component => component.warnings?.() ?? [])
   }
 
-  prepareToLeave(): Promise<void> {
-    return this.#newestFirst(component => component.prepareToLeave?.())
+  prepareToLeave(patience: AbortSignal): Promise<void> {
+    return this.#newestFirst(component => component.prepareToLeave?.(patience))
   }
 
   stop(how: Ending): Promise<void> {

@@ -29,6 +29,7 @@ import {
 import { createAgent } from './components/lifecycle.ts'
 import { keepOverrides } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
+import { reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
 import {
   endWithMainService,
   manageDeploys,
@@ -69,6 +70,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const { balancing } = balancer
   announceServices(node)
   announceContainers(node, containers)
+  reportLostHosts(node, balancing)
+  await scheduleReplicas(node, overrides)
   const handlers = handleEvents(node)
 
   // The parts that change and explain a running node.

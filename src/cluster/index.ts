@@ -34,6 +34,9 @@ export {
 export {
   balancerViewIn,
   downTags,
+  drainsTags,
+  drainsVersionIn,
+  SHARE_FIELD,
   peerOf,
   sharesIn,
   shareTags,

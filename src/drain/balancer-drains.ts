@@ -2,15 +2,17 @@ import {
   type Clock,
   formatAddress,
   groupBy,
+  Listeners,
   type Log,
   messageOf,
   MusterError,
   type Timer,
 } from '../base/index.ts'
 import {
+  appliesTo,
   type DrainRecord,
   DrainRecords,
-  appliesTo,
+  memberOf,
   type NamedServer,
   operatorOf,
   type Reason,
@@ -35,6 +37,7 @@ import {
   type ServiceDrainAnswer,
   type ServiceDrainRequest,
 } from './queries.ts'
+import { remainingReplicas } from './replaced-first.ts'
 
 interface BalancerDrainsDeps {
   readonly clock: Clock
@@ -70,6 +73,7 @@ export class BalancerDrains {
   readonly #balancer: BalancerForDrains
   readonly #records = new DrainRecords()
   readonly #poolAnswers: PoolAnswers
+  readonly #changes: Listeners
   /** Pool → clock time since which all its live servers have been drained. */
   readonly #allDrainedSinceMs = new Map<string, number>()
   /** Pools in which drained servers take traffic, because all live servers are drained. */
@@ -82,6 +86,7 @@ export class BalancerDrains {
   constructor(balancer: BalancerForDrains, deps: BalancerDrainsDeps) {
     this.#balancer = balancer
     this.#deps = deps
+    this.#changes = new Listeners('drains', deps.log)
     const isAvailable = (server: PoolServer) => this.#isAvailable(server)
     this.#poolAnswers = new PoolAnswers(balancer, isAvailable, deps)
   }
@@ -130,6 +135,11 @@ export class BalancerDrains {
     return this.#records.active()
   }
 
+  /** Calls the listener when `active()` changes. @returns a function that removes the listener */
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
   /** True if drained servers of the pool take traffic, because it has no other live server. */
   isSuspendedIn(pool: string): boolean {
     return this.#poolsWithSuspendedDrains.has(pool)
@@ -150,6 +160,8 @@ export class BalancerDrains {
     const record = effectiveDrain ?? this.#records.active().find(drain => appliesTo(drain, server))
     if (record === undefined) return undefined
     const isSuspended = effectiveDrain === undefined
+    if (isSuspended && this.#isReplacedFirst(record, server))
+      return { code: 'emptied', by: operatorOf(record) }
     return {
       ...reasonOf(record),
       since: new Date(record.atMs).toISOString(),
@@ -162,14 +174,33 @@ export class BalancerDrains {
     const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
     return this.#records
       .active()
-      .find(drain => appliesTo(drain, server) && (drain.forced || !isSuspended))
+      .find(
+        drain =>
+          appliesTo(drain, server) &&
+          (drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server))),
+      )
+  }
+
+  /** True if the drain is for a whole host that has replicas in this pool. The host drains each one when it is replaced. */
+  #isReplacedFirst(target: DrainTarget, server: NamedServer): boolean {
+    return this.#replicasBehind(target, server).length > 0
+  }
+
+  #replicasBehind(target: DrainTarget, server: NamedServer) {
+    if (target.server !== memberOf(server)) return []
+    return remainingReplicas({ server: target.server, pool: server.pool }, this.#deps.serf.members())
   }
 
   /** @param toStore a record about `target` */
   async #answerOperator(target: DrainTarget, toStore?: DrainRecord): Promise<DrainAnswer> {
     const servers = this.#poolServers().filter(server => appliesTo(target, server))
     const wouldBeDrained = (server: PoolServer) =>
-      this.#isAvailable(server) && appliesTo(target, server)
+      this.#isAvailable(server) &&
+      appliesTo(target, server) &&
+      !(
+        toStore?.forced !== true &&
+        this.#replicasBehind(target, server).some(({ hasOtherPlace }) => hasOtherPlace)
+      )
     const poolBelowMinimum = this.#findPoolBelowMinimum(wouldBeDrained)
     if (toStore !== undefined) await this.#put(toStore, poolBelowMinimum !== undefined)
     const record = this.#records.find(target)
@@ -280,6 +311,7 @@ export class BalancerDrains {
 
   async #saveAndApply(): Promise<void> {
     this.#balancer.updateServers()
+    this.#changes.notify()
     const { file, log } = this.#deps
     try {
       await file.write(this.#records.all())
@@ -315,7 +347,11 @@ export class BalancerDrains {
   #shouldSuspendDrains(pool: string, servers: readonly PoolServer[]): boolean {
     const drains = this.#records
       .active()
-      .filter(drain => servers.some(server => appliesTo(drain, server)))
+      .filter(drain =>
+        servers.some(
+          server => appliesTo(drain, server) && (drain.forced || !this.#isReplacedFirst(drain, server)),
+        ),
+      )
     const isDrained = (server: PoolServer) => drains.some(drain => appliesTo(drain, server))
     const hasUndrainedServer = servers.some(server => server.state === 'ready' && !isDrained(server))
     const isForced = drains.some(({ forced }) => forced)

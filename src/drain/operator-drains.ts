@@ -25,6 +25,7 @@ import {
   otherBalancers,
   type PeerQueries,
   poolsIn,
+  sharesIn,
 } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
 import {
@@ -35,6 +36,7 @@ import {
   LOOK_CALL,
   PUT_CALL,
 } from './queries.ts'
+import { remainingReplicas } from './replaced-first.ts'
 
 export type DrainRequest = RequestOf<'POST /v1/drain'>
 
@@ -81,7 +83,10 @@ export class OperatorDrains {
     // A second drain changes nothing, unless it is forced and the first one is not.
     const current = records.find(({ undone, forced }) => !undone && (forced || !request.force))
     const refusalText = (reason: string) => `${target.server} is not drained: ${reason}; ${FORCE_HINT}`
-    if (current === undefined && !request.force) refuseIfTooFewServers(before, refusalText)
+    if (current === undefined && !request.force) {
+      this.#refuseIfNoOtherPlace(target, refusalText)
+      refuseIfTooFewServers(before, refusalText)
+    }
     const record = current ?? this.#newRecord(target, request, records)
     const answers = await this.#put(record)
     // A balancer that already has this drain keeps it, even if it reports `poolBelowMinimum`.
@@ -146,6 +151,7 @@ export class OperatorDrains {
       const reason = `no other balancer is alive in the ring, and pool ${pool.name} has ${servers}`
       throw new RefusedError(refusalText(`${reason}; no balancer would send requests to them`))
     }
+    this.#refuseIfNoOtherPlace({ server }, refusalText)
     if (!isServerName(server)) return // no balancer accepts servers of such a member
     const answered = new Set<string>()
     const isOneMissing = () => balancersIn(serf).some(name => !answered.has(name))
@@ -154,6 +160,18 @@ export class OperatorDrains {
       refuseIfTooFewServers(answers, refusalText)
       for (const name of answers.keys()) answered.add(name)
     }
+  }
+
+  /** @throws RefusedError */
+  #refuseIfNoOtherPlace(target: DrainTarget, refusalText: (reason: string) => string): void {
+    const stuck = remainingReplicas(target, this.#deps.serf.members()).find(
+      ({ hasOtherPlace }) => !hasOtherPlace,
+    )
+    if (stuck === undefined) return
+    const advice = `Add a host, or lower the number with muster scale ${stuck.service} N`
+    throw new RefusedError(
+      refusalText(`${stuck.service} has no other place, so it would have too few replicas. ${advice}`),
+    )
   }
 
   #put(record: DrainRecord): Promise<Answers> {
@@ -210,6 +228,9 @@ export class OperatorDrains {
     const isInPool = ({ tags }: SerfMember) =>
       poolsIn(tags).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
+    // A host with `scale` can have no replica now, or only workers.
+    const shares = [...sharesIn(members.find(({ name }) => name === server)?.tags ?? {}).values()]
+    if (shares.some(share => (pool ?? share.pool) === share.pool)) return
     if (
       members.some(member => member.name === server && member.status === 'failed' && isInPool(member))
     )
@@ -246,6 +267,7 @@ export class OperatorDrains {
     const isDone = balancers.every(
       balancer => balancer.sessions === 0 && !balancer.bound && !balancer.open && balancer.confirmed,
     )
+    const replicas = record.undone ? [] : remainingReplicas(record, this.#deps.serf.members())
     return {
       server: record.server,
       pool: record.pool,
@@ -257,7 +279,8 @@ export class OperatorDrains {
       takenBack: record.undone,
       sessions: balancers.reduce((sum, balancer) => sum + balancer.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : Math.max(...ages),
-      done: isDone && silent.length === 0,
+      done: isDone && silent.length === 0 && (record.forced || replicas.length === 0),
+      ...(replicas.length > 0 && { replicas }),
       heldBack: [...answers.values()].find(answer => answer.suspendedIn !== undefined)?.suspendedIn,
       balancers,
       silent,

@@ -4,6 +4,7 @@ import type { NotableVisitors, HaproxyProblem } from '../haproxy/index.ts'
 import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
 import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
+import type { Cause } from '../placement/index.ts'
 
 /** A setting has an address that this host has lost. */
 export interface AddressWarning {
@@ -26,6 +27,14 @@ export type CodedMessage =
   | NonNullable<CertificateMessage['also']>
   /** An earlier agent started the service, or its configuration has changed or is gone. */
   | { readonly code: 'service-adopted' | 'service-changed' | 'service-gone' }
+  /** Placement has started or stopped a replica on this host. */
+  | {
+      readonly code: 'replica-starts' | 'replica-stops'
+      readonly replica: string
+      readonly cause: Cause
+    }
+  /** A replica is ready on its host, but balancers do not use it. */
+  | { readonly code: 'replica-unreachable' }
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
 

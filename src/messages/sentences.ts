@@ -6,6 +6,7 @@ import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
 import type { GuardReport } from '../pool/index.ts'
 import type { CodedMessage } from './codes.ts'
 import { age, count, ifKnown, quoteLine, say, share, utc } from './text.ts'
+import type { Cause } from '../placement/index.ts'
 
 /** Has a sentence for each code in the field `Key`. A function gets the fields of its own code. */
 type Sentences<Message extends Record<Key, string>, Key extends string> = {
@@ -28,6 +29,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   draining: 'its own agent drains it',
   drained: ({ by, since, note, undo, heldBack }) =>
     say`drained by ${by}${ifKnown` since ${utc(since)}`}${ifKnown`: ${note}`}${ifKnown`; to undo: muster drain --undo ${undo}`}${ifKnown`; still in traffic, because pool ${heldBack} has no other live server`}`,
+  emptied: ({ by }) => say`${by} has drained its host; it serves until another host has replaced it`,
   failed: 'its member failed, but HAProxy checks the server itself',
   'failed-answers': 'its member failed, but it answers this balancer; HAProxy does not check it',
   'failed-silent': 'its member failed, and it does not answer this balancer; HAProxy does not check it',
@@ -140,6 +142,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`${service} is being stopped and waits for an answer from ${silent}`,
   'turn-waits': ({ service, member }) =>
     say`${service} keeps running until ${member} takes traffic, because its pool has no other server`,
+  'replica-starts': ({ replica, cause }) =>
+    say`replica ${replica} starts${ifKnown`, because ${placementCause(cause)}`}`,
+  'replica-stops': ({ replica, cause }) =>
+    say`replica ${replica} stops${ifKnown`, because ${placementCause(cause)}`}`,
+  'replica-unreachable':
+    'it was ready on its host, but the balancers got no good answer from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
   'service-rejected': ({ service }) =>
     say`${service} gets no requests until its next restart, because its version answered with errors`,
   'change-waits': ({ outdated, unready }) =>
@@ -291,4 +299,28 @@ function nextOrder(retryInMs: number | undefined): string {
 
 function socketOutOfReach({ setting }: MissingSetting): string {
   return say`${setting} is missing in the template's section global: requests do not wait while no server is up, because HAProxy cannot open the agent's socket`
+}
+
+/** Returns undefined for a cause that this version does not know. */
+function placementCause(cause: Cause | undefined): string | undefined {
+  switch (cause?.code) {
+    case 'too-few':
+      return say`the ring has fewer than ${cause.number}`
+    case 'too-many':
+      return say`the ring has more than ${cause.number}`
+    case 'host-lost':
+      return say`${cause.host} is lost`
+    case 'host-emptied':
+      return say`${cause.host} is being emptied`
+    case 'host-outdated':
+      return say`${cause.host} has missed a deploy`
+    case 'rebalance':
+      return 'the hosts even out their shares'
+    case 'starts-fail':
+      return 'a replica fails again and again'
+    case 'not-needed':
+      return 'the ring has enough without it'
+    default:
+      return undefined
+  }
 }

@@ -23,6 +23,8 @@ type Cause =
   | { readonly code: 'unproven'; readonly problem?: string }
   /** The server failed too often in a short time. It gets no traffic for `forMs`. */
   | { readonly code: 'held-out'; readonly forMs: number }
+  /** An operator has drained the server's host, which stops the server when another host has replaced it. */
+  | { readonly code: 'emptied'; readonly by: string }
   /** An operator has drained the server. */
   | {
       readonly code: 'drained'

@@ -52,6 +52,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   drain: [
+    'placement',
     'cluster',
     'messages',
     'api',

@@ -19,6 +19,7 @@ import { EventLog, memberReport } from '../journal/event-log.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { rpcWarnings, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
+import { announceFirstShares } from '../../scheduler/index.ts'
 
 /** A node that has just begun to gossip. */
 export interface NewNode extends NodeContext {
@@ -32,12 +33,14 @@ export interface NewNode extends NodeContext {
 /** Makes this node's tags from the configuration and from the services that are ready. */
 export function createTags({ config, log }: HostContext, supervisor: Supervisor): NodeTags {
   const { tags_file } = config.cluster
-  return new NodeTags(config.node.tags, config.services, {
+  const tags = new NodeTags(config.node.tags, config.services, {
     log,
     supervisor,
     file: tags_file === undefined ? undefined : new TagsFile(tags_file),
     isMainOfContainer: isMainOfContainer(),
   })
+  announceFirstShares(supervisor, tags)
+  return tags
 }
 
 /** Makes this host a node. It knows no other member before `joinRing`. */

@@ -103,6 +103,11 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
 /** The maximum time that a service waits for its turn to stop. It is less than systemd's limit. */
 const TURN_MS = 60_000
 
+/** Returns how long a stopping agent waits for other servers. Half of the time for drains is kept for open requests. */
+export function turnMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
+  return Math.min(TURN_MS, drainMsMax / 2)
+}
+
 /** Manages this host's configured services. Balancers drain a service before it is stopped. */
 export class HostServices {
   readonly #deps: HostServicesDeps
@@ -283,18 +288,21 @@ export class HostServices {
    * @param options.drain false: drains nothing, and aborts drains in progress
    * @param options.forceStop when aborted, all services are killed
    * @param options.drainMsMax after this time, the caller ends all drains
+   * @param options.sinceMs the beginning of the agent's stop, from which the times count. Default: now
    */
   async stopAll({
     drain,
     forceStop,
     drainMsMax = Number.POSITIVE_INFINITY,
+    sinceMs = this.#deps.clock.nowMs(),
   }: {
     readonly drain: boolean
     readonly forceStop: AbortSignal
     readonly drainMsMax?: number | undefined
+    readonly sinceMs?: number
   }): Promise<void> {
-    this.#drainsEndAtMs = this.#deps.clock.nowMs() + drainMsMax
-    const turnMs = Math.min(TURN_MS, drainMsMax / 2) // the other half is for open requests
+    this.#drainsEndAtMs = sinceMs + drainMsMax
+    const turnMs = Math.max(0, Math.ceil(sinceMs + turnMsOf(drainMsMax) - this.#deps.clock.nowMs()))
     const draining = drain ? { drainer: this.#leavingServices, turnMs } : {}
     await stopOrKill(this.#deps.supervisor, { owner: 'configuration' }, forceStop, draining)
   }

@@ -34,6 +34,10 @@ export const DrainReport = z
     done: boolean.describe(
       'True if every balancer has confirmed the drain and none has a request for the server.',
     ),
+    replicas: z
+      .array(z.object({ service: text, pool: text.optional(), count: integer, hasOtherPlace: boolean }))
+      .optional()
+      .describe('The replicas of services with `scale` that other hosts must still replace.'),
     heldBack: text
       .optional()
       .describe('A pool in which the drain is suspended, because the pool has no other live server.'),

@@ -24,9 +24,10 @@ export const command: CommandSpec = {
     option('--timeout <DURATION>', 'how long to wait (default: 30s); the server stays drained'),
     option('--no-wait', 'do not wait'),
     option('--reason <TEXT>', 'the reason, for the journal and for --list'),
-    option('--force', 'drain even if too few servers are left; needs --reason'),
+    option('--force', 'drain at once, even if too few servers are left; needs --reason'),
   ],
   notes:
+    'A host with `scale` is emptied: other hosts start its replicas first. ' +
     'Exit status 0: no request is open. 1: somebody has undone the drain. ' +
     '4: refused, because too few servers would remain. 5: timed out.',
   examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],
@@ -140,6 +141,8 @@ function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): strin
   const server = printable(drain.server)
   const hint = `to undo: muster drain --undo ${server}`
   if (drain.takenBack) return `somebody has undone the drain of ${server}`
+  if (!hasWaited && drain.replicas !== undefined && !drain.forced)
+    return `${server} is being emptied (${progressText(drain)}); ${hint}`
   if (!hasWaited) return `${server} takes no new clients (${progressText(drain)}); ${hint}`
   if (problem !== undefined)
     return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`

@@ -12,7 +12,14 @@ export function progressText(drain: DrainReport): string {
   // Balancers in `withNewClients` are not repeated here.
   const unconfirmed = namesOf(balancers.filter(balancer => !balancer.confirmed && !balancer.open))
   const oldest = oldestMs === undefined ? '' : `, oldest ${formatAge(oldestMs)}`
-  const parts: string[] = []
+  const parts = (drain.replicas ?? []).map(({ service, count, hasOtherPlace }) => {
+    const replicas = `${formatCount(count, 'replica')} of ${printable(service)}`
+    return hasOtherPlace
+      ? `waiting until other hosts have replaced ${replicas}`
+      : `no other host has room for ${replicas}`
+  })
+  // Until they are replaced, replicas take new clients as planned.
+  if (parts.length > 0 && !drain.forced) return parts.join('; ')
   if (withSessions !== '')
     parts.push(`${formatCount(sessions, 'session')} left on ${withSessions}${oldest}`)
   if (withCookies !== '') parts.push(`clients with a session cookie still come through ${withCookies}`)
@@ -30,7 +37,8 @@ export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silen
   const rows = drains.map(drain => {
     const isSuspended = drain.heldBack !== undefined
     const suspension = isSuspended ? 'in traffic: its pool has no other live server' : ''
-    const reason = [drain.reason, suspension].filter(Boolean).join('; ')
+    const replicas = drain.replicas === undefined ? '' : progressText(drain)
+    const reason = [drain.reason, suspension, replicas].filter(Boolean).join('; ')
     const since = drain.since.slice(0, 19).replace('T', ' ')
     const oldest = drain.oldestMs === undefined ? '-' : formatAge(drain.oldestMs)
     return [drain.server, drain.pool ?? 'all', drain.by, since, String(drain.sessions), oldest, reason]

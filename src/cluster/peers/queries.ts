@@ -32,6 +32,9 @@ export interface NodeAnswers<Answer> {
   readonly silent: string[]
 }
 
+/** Gets each valid answer at once, without a wait for silent nodes. */
+type OnAnswer<Answer> = (node: string, answer: Answer) => void
+
 /** The part of `Peers` that works with any ring. Questions and answers can get lost. */
 export interface PeerQueries {
   /**
@@ -48,12 +51,14 @@ export interface PeerQueries {
     call: Call<Request, Answer>,
     service: string,
     request: NoInfer<Request>,
+    onAnswer?: OnAnswer<Answer>,
   ): Promise<Map<string, Answer>>
   /** Asks the first `NODES_ASKED_MAX` nodes. Never throws. */
   askNodes<Request, Answer>(
     call: Call<Request, Answer>,
     nodes: readonly string[],
     request: NoInfer<Request>,
+    onAnswer?: OnAnswer<Answer>,
   ): Promise<NodeAnswers<Answer>>
   /**
    * Answers the valid requests of a call. Sends nothing after an error, because the sender asks again.
@@ -78,9 +83,17 @@ export function peerQueries(deps: QueryDeps): PeerQueries {
   return {
     askBalancers: (call, request) =>
       askByTags(serf, call, request, { role: `^${BALANCER_ROLE}$` }, () => balancersIn(serf)),
-    askHosts: (call, service, request) =>
-      askByTags(serf, call, request, { [shareTag(service)]: '.' }, () => hostsOf(serf, service)),
-    askNodes: (call, nodes, request) => askNodes(deps, call, nodes.slice(0, NODES_ASKED_MAX), request),
+    askHosts: (call, service, request, onAnswer) =>
+      askByTags(
+        serf,
+        call,
+        request,
+        { [shareTag(service)]: '.' },
+        () => hostsOf(serf, service),
+        onAnswer,
+      ),
+    askNodes: (call, nodes, request, onAnswer) =>
+      askNodes(deps, call, nodes.slice(0, NODES_ASKED_MAX), request, onAnswer),
     answer: (call, answer) =>
       serf.onEvent(event => {
         if (event.kind !== 'query' || event.name !== PREFIX + call.name) return
@@ -105,6 +118,7 @@ async function askByTags<Request, Answer>(
   request: Request,
   tags: Tags,
   expected: () => readonly string[],
+  onAnswer?: OnAnswer<Answer>,
 ): Promise<Map<string, Answer>> {
   const directTo = expected().filter(name => name !== serf.local().name)
   const responders = new Set<string>()
@@ -114,7 +128,10 @@ async function askByTags<Request, Answer>(
     if (kind === 'ack') continue
     responders.add(from)
     const answer = decode(call.answer, payload)
-    if (answer !== INVALID) answers.set(from, answer)
+    if (answer !== INVALID) {
+      answers.set(from, answer)
+      onAnswer?.(from, answer)
+    }
     if (expected().every(name => responders.has(name))) break
   }
   return answers
@@ -125,6 +142,7 @@ async function askNodes<Request, Answer>(
   call: Call<Request, Answer>,
   asked: readonly string[],
   request: Request,
+  onAnswer?: OnAnswer<Answer>,
 ): Promise<NodeAnswers<Answer>> {
   const answers = new Map<string, Answer>()
   if (asked.length === 0) return { answers, silent: [] }
@@ -146,7 +164,10 @@ async function askNodes<Request, Answer>(
         if (!asked.includes(from)) continue
         responders.add(from)
         const answer = kind === 'response' ? decode(call.answer, payload) : INVALID
-        if (answer !== INVALID) answers.set(from, answer)
+        if (answer !== INVALID) {
+          answers.set(from, answer)
+          onAnswer?.(from, answer)
+        }
         if (unanswered().length === 0) return allAnswered.resolve()
       }
     } catch (failure) {

@@ -8,18 +8,20 @@ import {
   REPLICAS_MAX,
   type Share,
 } from '../../placement/index.ts'
-import { isPoolName } from '../../pool/index.ts'
+import { type DrainRecord, isPoolName } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import {
   DOWN_TAG,
+  DRAINS_TAG,
+  isBalancer,
   poolsIn,
   poolTag,
-  isBalancer,
   scaledServicesIn,
   shareTag,
   type Tags,
   WANTED_TAG,
 } from './tags.ts'
+import { INVALID, type JsonField } from '../../codec/index.ts'
 
 /** A number is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
 const NUMBERS = {
@@ -53,6 +55,12 @@ export function shareTags(service: string, share: Share): Tags {
   const obstacle = share.obstacle === undefined ? '' : OBSTACLE + OBSTACLES.indexOf(share.obstacle)
   const pool = share.pool === undefined ? '' : `@${share.pool === service ? '' : share.pool}`
   return { [shareTag(service)]: [...numbers, ...flags, obstacle, pool].join('') || 'a0' }
+}
+
+/** A share in the answer to a query. It has the form of its tag, with the pool's whole name. */
+export const SHARE_FIELD: JsonField<Share> = {
+  write: share => shareTags('', share)[shareTag('')],
+  read: json => (typeof json === 'string' ? readShare('any', json) : undefined) ?? INVALID,
 }
 
 /** Returns a member's shares by the name of their service. Leaves out tags that are not valid. */
@@ -95,9 +103,23 @@ export function wantedTags(wanted: ReadonlyMap<string, number>): Tags {
   return value === '' ? {} : { [WANTED_TAG]: value }
 }
 
-/** Returns a balancer's tag for the hosts whose servers are all down. It has short hashes, because names are long. */
+/** Returns a balancer's tag for its drains in force. */
+export function drainsTags(drains: readonly DrainRecord[]): Tags {
+  const keys = drains.map(({ server, pool, forced }) => [server, pool, forced].join()).sort()
+  return keys.length === 0 ? {} : { [DRAINS_TAG]: hashOf(keys.join(' '), 2 * HASH_LENGTH) }
+}
+
+/** Returns a text that changes with a balancer's drains. Undefined: it has none. */
+export function drainsVersionIn(tags: Tags): string | undefined {
+  return tags[DRAINS_TAG]
+}
+
+/**
+ * Returns a balancer's tag for what it has lost. It has short hashes, because names are long.
+ * @param hosts whose servers are all down, or `host:port` for one server. The most important is first
+ */
 export function downTags(hosts: readonly string[]): Tags {
-  const hashes = hosts.toSorted().slice(0, DOWN_HOSTS_MAX).map(hashOf)
+  const hashes = hosts.slice(0, DOWN_HOSTS_MAX).map(host => hashOf(host))
   return hashes.length === 0 ? {} : { [DOWN_TAG]: hashes.join(',') }
 }
 
@@ -124,8 +146,8 @@ export function peerOf({ name, status, tags }: SerfMember): Peer {
   }
 }
 
-function hashOf(host: string): string {
-  return createHash('sha256').update(host).digest('base64url').slice(0, HASH_LENGTH)
+function hashOf(text: string, length = HASH_LENGTH): string {
+  return createHash('sha256').update(text).digest('base64url').slice(0, length)
 }
 
 function keysOf<T extends object>(table: T): (keyof T)[] {

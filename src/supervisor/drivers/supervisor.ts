@@ -114,6 +114,7 @@ export class Supervisor implements AsyncDisposable {
   readonly #releases = new Map<string, ReleaseRun>()
   readonly #changes: Listeners<ServiceStatus>
   readonly #output: Listeners<{ readonly name: string; readonly owner: Owner; readonly line: string }>
+  readonly #configurations: Listeners
   readonly #waiters = new Set<() => void>()
   #drainer: Drainer | undefined
   #isScheduled = false
@@ -135,6 +136,7 @@ export class Supervisor implements AsyncDisposable {
     setMaxListeners(0, this.#ended.signal) // each pull of an image listens to it
     this.#engine = new DockerClient(config.dockerSocket ?? '/var/run/docker.sock')
     this.#changes = new Listeners('services', deps.log)
+    this.#configurations = new Listeners('configurations', deps.log)
     this.#output = new Listeners('output', deps.log)
     this.#scheduleCleanup()
   }
@@ -151,6 +153,11 @@ export class Supervisor implements AsyncDisposable {
   /** @returns a function that removes the listener */
   onChange(listener: (status: ServiceStatus) => void): () => void {
     return this.#changes.add(listener)
+  }
+
+  /** Calls the listener after `setServices`, also if no instance changes. @returns a function that removes the listener */
+  onConfigured(listener: () => void): () => void {
+    return this.#configurations.add(listener)
   }
 
   /** @returns a function that removes the listener */
@@ -190,6 +197,7 @@ export class Supervisor implements AsyncDisposable {
     for (const { name, stop, scale } of services)
       for (const service of this.#named(name)) service.spec = { ...service.spec, stop, scale }
     this.#stoppedOwners.delete(owner)
+    this.#configurations.notify()
     const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))
     for (const name of keys.filter(key => key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
       this.#addRelease(configured.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')

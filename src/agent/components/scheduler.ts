@@ -1,0 +1,43 @@
+import { join } from 'node:path'
+import type { Overrides } from '../../scaling/index.ts'
+import { announceLosses, Scheduler } from '../../scheduler/index.ts'
+import type { Balancing } from '../balancer/balancing.ts'
+import { readMemory } from '../drivers/usage.ts'
+import { HostMeter } from '../services/host-meter.ts'
+import type { NewNode } from './gossip.ts'
+
+/** Runs this host's share of the replicas of the services with `scale`. */
+export async function scheduleReplicas(node: NewNode, overrides: Overrides): Promise<Scheduler> {
+  const { config, clock, supervisor, scope, components } = node
+  const { state_dir: stateDir, cluster } = config
+  const meter = new HostMeter({ clock, stateDir, supervisor })
+  const scheduler = await Scheduler.start(
+    {
+      ...node,
+      overrides,
+      memory: { now: readMemory, byInstance: async () => (await meter.report()).services },
+      path: join(stateDir, 'replicas.json'),
+      joinsOthers: cluster.join.length > 0 || cluster.discover !== undefined,
+    },
+    scope,
+  )
+  components.add({
+    prepareToLeave: patience => scheduler.handOver(patience),
+    stop: () => scheduler.stop(),
+  })
+  return scheduler
+}
+
+/** Tells the hosts of replicas which of them this balancer has lost. That is quicker than gossip. */
+export function reportLostHosts(node: NewNode, balancing: Balancing | undefined): void {
+  if (balancing === undefined) return
+  const { balancer, drains } = balancing
+  const onChange = (listener: () => void) => {
+    const stops = [balancer.onCheck(listener), balancer.onReceipt(listener), drains.onChange(listener)]
+    return () => stops.forEach(stop => stop())
+  }
+  announceLosses(
+    { ...node, pools: () => balancer.status().pools, drains: () => drains.active(), onChange },
+    node.scope,
+  )
+}

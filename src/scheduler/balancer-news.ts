@@ -1,0 +1,65 @@
+import { groupBy, type Scope } from '../base/index.ts'
+import { downTags, drainsTags, type NodeTags, sharesIn } from '../cluster/index.ts'
+import { type DrainRecord, memberOf } from '../pool/index.ts'
+import type { Engine } from '../serf/index.ts'
+
+/** A balancer's pools, as far as the hosts of replicas must know them. */
+type Pools = readonly {
+  readonly name: string
+  readonly servers: readonly { readonly name: string; readonly port: number; readonly state: string }[]
+}[]
+
+interface NewsDeps {
+  readonly serf: Engine
+  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  readonly pools: () => Pools
+  readonly drains: () => readonly DrainRecord[]
+  /** Calls the listener when pools or drains change. @returns a function that removes the listener */
+  readonly onChange: (listener: () => void) => () => void
+}
+
+/** Tells the hosts of replicas, in a balancer's tags, which of them it has lost, and when operators' drains change. */
+export function announceLosses({ serf, tags, pools, drains, onChange }: NewsDeps, scope: Scope): void {
+  const announce = () => {
+    const scaledPools = new Map(
+      serf.members().flatMap(({ name, status, tags }) => {
+        const shares = status === 'alive' ? [...sharesIn(tags).values()] : []
+        return shares.length === 0 ? [] : [[name, shares.map(({ pool }) => pool)] as const]
+      }),
+    )
+    const news =
+      scaledPools.size === 0
+        ? {}
+        : { ...downTags(lossesIn(pools(), scaledPools)), ...drainsTags(drains()) }
+    tags.setScaleTags('losses', news)
+  }
+  scope.defer(onChange(announce))
+  scope.defer(serf.onChange(announce))
+  announce()
+}
+
+/**
+ * Returns the hosts whose servers are all down, then single replicas that are down, as `host:port`. A single one
+ * counts only while half of its pool works. Otherwise the cause is probably a database, and a new replica would not help.
+ * @param scaledPools the pools with `scale`, by host
+ */
+export function lossesIn(
+  pools: Pools,
+  scaledPools: ReadonlyMap<string, readonly (string | undefined)[]>,
+): string[] {
+  const servers = pools.flatMap(pool => {
+    const count = (state: string) => pool.servers.filter(server => server.state === state).length
+    const isMostlyUp = count('ready') >= count('down')
+    return pool.servers
+      .map(server => ({ ...server, host: memberOf(server), isMostlyUp }))
+      .filter(({ host }) => scaledPools.get(host)?.includes(pool.name) === true)
+  })
+  const hosts = [...groupBy(servers, ({ host }) => host)]
+    .filter(
+      ([, own]) =>
+        own.some(({ state }) => state === 'down') && own.every(({ state }) => state !== 'ready'),
+    )
+    .map(([host]) => host)
+  const single = servers.filter(({ state, isMostlyUp }) => state === 'down' && isMostlyUp)
+  return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]
+}

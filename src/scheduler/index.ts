@@ -1,0 +1,7 @@
+/**
+ * scheduler: runs this host's share of the replicas of each service with `scale`. It shows `placement`
+ * the ring and this host, and lets the supervisor carry out the decisions. `scheduler.ts` is that loop.
+ */
+export { announceLosses } from './balancer-news.ts'
+export type { HostMemory, Problem } from './room.ts'
+export { announceFirstShares, Scheduler } from './scheduler.ts'

@@ -1,0 +1,186 @@
+import { type Clock, type Log, sumOf } from '../base/index.ts'
+import type { NodeTags, PeerQueries } from '../cluster/index.ts'
+import { toSentence } from '../messages/index.ts'
+import type { BalancerView, OwnService, Peer, Share } from '../placement/index.ts'
+import type { Engine } from '../serf/index.ts'
+import {
+  replicaNumber,
+  type ServiceSpec,
+  type ServiceStatus,
+  type Supervisor,
+} from '../supervisor/index.ts'
+import { DeployNumbers } from './deploy-numbers.ts'
+import type { SavedService } from './drivers/state-file.ts'
+import type { KnownDrains } from './known-drains.ts'
+import { ReplicaStates } from './replica-states.ts'
+import { type HostMemory, ImageKeeper, replicaBytesOf, roomFor } from './room.ts'
+
+export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['scale']> }
+
+interface ServiceDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly peers: PeerQueries
+  readonly supervisor: Supervisor
+  readonly tags: NodeTags
+  readonly drains: KnownDrains
+  readonly onChange: () => void
+}
+
+/** The facts of the ring and the host that all services share in one pass. */
+export interface SharedFacts {
+  readonly peers: readonly Peer[]
+  /** Of all alive balancers, also of this node. */
+  readonly balancers: readonly BalancerView[]
+  readonly freeBytes: number
+  readonly totalBytes: number
+  readonly isLeaving: boolean
+  readonly override: number | undefined
+}
+
+/** The default of `ready.timeout`. */
+const START_MS_MAX = 60_000
+const STEP_BYTES = 8 * 2 ** 20
+
+/** One service with `scale` on this host. */
+export class ScaledService {
+  template: Template
+  /** The service is no longer in the configuration. Its replicas serve until other hosts have replaced them. */
+  isRemoved = false
+  /** The memory of the largest replica at the last measurement. */
+  #measuredBytes: number | undefined
+  readonly deploys: DeployNumbers
+  readonly #deps: ServiceDeps
+  readonly #states: ReplicaStates
+  #image: ImageKeeper
+  #lastFailure: string | undefined
+
+  constructor(template: Template, saved: SavedService | undefined, deps: ServiceDeps) {
+    this.template = template
+    this.#measuredBytes = saved?.bytes
+    this.deploys = new DeployNumbers(saved, deps.clock.wallMs())
+    this.#deps = deps
+    this.#states = new ReplicaStates(deps)
+    this.#image = new ImageKeeper(template, deps)
+  }
+
+  get name(): string {
+    return this.template.name
+  }
+
+  get startMsMax(): number {
+    return this.template.ready.timeout ?? START_MS_MAX
+  }
+
+  /** The text of the engine or of a replica that explains why nothing starts. */
+  get detail(): string | undefined {
+    return this.#image.problem ?? this.#lastFailure
+  }
+
+  configure(template: Template): void {
+    this.template = template
+    if (template.image === this.#image.image) return
+    this.#image.stop()
+    this.#image = new ImageKeeper(template, this.#deps)
+  }
+
+  instances(): ServiceStatus[] {
+    return this.#deps.supervisor.replicasOf(this.name)
+  }
+
+  /** Returns the memory that replicas will take which do not use it yet. */
+  promisedBytes(): number {
+    const starting = this.instances().filter(({ state }) => state !== 'ready' && state !== 'stopping')
+    return starting.length * replicaBytesOf(this.template, this.#measuredBytes)
+  }
+
+  noteMemory(measured: Awaited<ReturnType<HostMemory['byInstance']>>): void {
+    const own = measured.filter(({ name }) => replicaNumber(this.name, name) !== undefined)
+    const bytes = Math.max(0, ...own.map(({ memoryBytes = 0 }) => memoryBytes))
+    // In steps, so that the file is not written after each measurement.
+    if (bytes > 0) this.#measuredBytes = Math.ceil(bytes / STEP_BYTES) * STEP_BYTES
+  }
+
+  observe({ peers, balancers, freeBytes, totalBytes, isLeaving, override }: SharedFacts): OwnService {
+    const { clock, serf, tags, drains } = this.#deps
+    const { name, pool, scale } = this.template
+    for (const { shares } of peers) this.deploys.hear(shares.get(name)?.deploy ?? 0, clock.wallMs())
+    const instances = this.instances()
+    const isRejected = (status: ServiceStatus) => status.state === 'ready' && tags.isDraining(status)
+    // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
+    const counted = instances.filter(
+      status => status.isSurplus || !(isRejected(status) || drains.hasInstance(status)),
+    )
+    const isDown = ({ endpoint }: ServiceStatus) =>
+      balancers.length > 0 &&
+      balancers.every(view => view.isDown(`${serf.local().name}:${endpoint?.port}`))
+    const replicas = this.#states.of(counted, isDown)
+    this.#noteFailure(instances)
+    const room = roomFor(this.template, {
+      replicas: new Set(instances.map(status => status.name)).size,
+      listedMax: tags.replicasMax(),
+      hasImage: this.#image.hasImage,
+      freeBytes,
+      totalBytes,
+      replicaBytes: replicaBytesOf(this.template, this.#measuredBytes),
+    })
+    return {
+      name,
+      pool,
+      min: scale.min,
+      max: scale.max,
+      override,
+      startMsMax: this.startMsMax,
+      replicas,
+      // A new replica would have the version that was rejected.
+      ...(instances.some(isRejected) ? { room: 0, obstacle: 'starts-fail' } : room),
+      isEmptied: isLeaving || this.isRemoved || this.#isDrained(peers),
+      isOutdated: this.deploys.isOutdated,
+      deploy: this.deploys.complete,
+    }
+  }
+
+  saved(): SavedService {
+    return { name: this.name, ...this.deploys.saved(), bytes: this.#measuredBytes }
+  }
+
+  stop(): void {
+    this.#states.stop()
+    this.#image.stop()
+  }
+
+  /** If all other hosts are gone or drained, a drain does not keep the service down. With `--force` it does. */
+  #isDrained(peers: readonly Peer[]): boolean {
+    const { serf, drains } = this.#deps
+    const { name, pool } = this.template
+    const drain = drains.ofHost(serf.local().name, pool)
+    if (drain === undefined || drain.forced) return drain !== undefined
+    return peers.some(
+      peer => peer.status === 'alive' && peer.shares.has(name) && !drains.ofHost(peer.name, pool),
+    )
+  }
+
+  /** Placement removes a replica that has failed, so its words are kept here. */
+  #noteFailure(instances: readonly ServiceStatus[]): void {
+    const failure = instances.find(
+      ({ state }) => state === 'backoff' || state === 'quarantined',
+    )?.failure
+    if (failure !== undefined) this.#lastFailure = toSentence(failure.reason)
+    if (this.#states.isUnreachable) this.#lastFailure = toSentence({ code: 'replica-unreachable' })
+  }
+}
+
+/** Returns the shares of the other alive hosts that can keep or take replicas of a service. */
+export function stayingShares(peers: readonly Peer[], service: string): Share[] {
+  const shares = peers.flatMap(({ status, shares }) =>
+    status === 'alive' ? (shares.get(service) ?? []) : [],
+  )
+  return shares.filter(({ isEmptied }) => !isEmptied)
+}
+
+/** True while this host has replicas that others will replace. False if none is left, or they have no other place. */
+export function isHandingOver(own: Share, others: readonly Share[]): boolean {
+  const isOneComing = sumOf(others, 'starting') + sumOf(others, 'room') > 0
+  return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.number)
+}

@@ -1,0 +1,438 @@
+import {
+  type Clock,
+  deferred,
+  Listeners,
+  type Log,
+  messageOf,
+  type Scope,
+  sumOf,
+  TickTimer,
+} from '../base/index.ts'
+import {
+  balancerViewIn,
+  type Call,
+  NODES_ASKED_MAX,
+  type NodeTags,
+  peerOf,
+  type PeerQueries,
+  SHARE_FIELD,
+  shareTags,
+} from '../cluster/index.ts'
+import { validated } from '../codec/index.ts'
+import type { Journal } from '../journal/index.ts'
+import { toSentence } from '../messages/index.ts'
+import {
+  type Effect,
+  emptyShare,
+  type Peer,
+  Placement,
+  readSavedPlacement,
+  type Share,
+  type World,
+} from '../placement/index.ts'
+import { isPoolName } from '../pool/index.ts'
+import type { Engine } from '../serf/index.ts'
+import type { Supervisor } from '../supervisor/index.ts'
+import { type SavedState, StateFile } from './drivers/state-file.ts'
+import { KnownDrains } from './known-drains.ts'
+import type { HostMemory, Problem } from './room.ts'
+import { isHandingOver, ScaledService, stayingShares, type Template } from './scaled-service.ts'
+
+interface SchedulerDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly peers: PeerQueries
+  readonly supervisor: Supervisor
+  readonly tags: NodeTags
+  readonly journal: Pick<Journal, 'append'>
+  readonly memory: HostMemory
+  /** The numbers from `muster scale`. */
+  readonly overrides: {
+    get(service: string): number | undefined
+    onChange(listener: () => void): () => void
+  }
+  /** The file for the next agent. */
+  readonly path: string
+  /** True if the settings name members to join, or a way to find them. */
+  readonly joinsOthers: boolean
+}
+
+/** Asks a host for its share of a service as it is now. The request is the service's name. */
+const SHARE_CALL: Call<string, Share> = {
+  name: 'share',
+  request: validated(isPoolName),
+  answer: SHARE_FIELD,
+  timeoutMs: 1_000,
+}
+
+/** Free memory and the ages of replicas change without an event, so a pass runs at least this often. */
+const PASS_MS = 1_000
+/** If no pass has run for this long, the host has slept. */
+const SLEEP_MS = 3_000
+const MEASURE_MS = 30_000
+/** A new replica is measured this long after it has begun to serve. */
+const FIRST_MEASURE_MS = 2_000
+
+/** Announces the replicas that an earlier agent has left, so that the node's first message has them. */
+export function announceFirstShares(supervisor: Supervisor, tags: NodeTags): void {
+  const shares = templatesOf(supervisor).map(({ name, pool, scale: { min, max } }) => {
+    const running = supervisor.replicasOf(name).filter(({ state }) => state === 'ready')
+    const serving = new Set(running.map(status => status.name)).size
+    return [name, emptyShare({ min, max, pool, serving })] as const
+  })
+  announce(tags, shares)
+}
+
+/** Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`, it does nothing. */
+export class Scheduler {
+  readonly #deps: SchedulerDeps
+  readonly #file: StateFile
+  readonly #placement: Placement
+  readonly #drains: KnownDrains
+  readonly #services = new Map<string, ScaledService>()
+  /** The services that have had their number once. Until then, the services that they succeed keep running. */
+  readonly #placed = new WeakSet<ScaledService>()
+  readonly #timer: TickTimer
+  readonly #passes: Listeners
+  #saved: SavedState | undefined
+  #savedJson = ''
+  #written: Promise<void> = Promise.resolve()
+  #shares: ReadonlyMap<string, Share> = new Map()
+  #peers: readonly Peer[] = []
+  #lastPassMs: number | undefined
+  #nextMeasureMs = 0
+  #hasKnownPeers: boolean
+  #isAlone = false
+  #isScheduled = false
+  #isLeaving = false
+  #isStopped = false
+
+  private constructor(file: StateFile, saved: SavedState | undefined, deps: SchedulerDeps) {
+    const { clock, log } = deps
+    this.#deps = deps
+    this.#file = file
+    this.#saved = saved
+    this.#hasKnownPeers = saved?.hasKnownPeers ?? false
+    const placement =
+      saved && readSavedPlacement(saved.placement, Math.max(0, clock.wallMs() - saved.atMs))
+    this.#placement = new Placement(placement, clock.nowMs())
+    this.#drains = new KnownDrains(saved?.drains ?? [], { ...deps, onChange: () => this.wake() })
+    this.#timer = new TickTimer(clock, () => this.#pass())
+    this.#passes = new Listeners('scheduler', log)
+  }
+
+  /** Never throws. */
+  static async start(deps: SchedulerDeps, scope: Scope): Promise<Scheduler> {
+    const { log, serf, peers, supervisor, overrides, path } = deps
+    const file = new StateFile(path)
+    const saved = await file.read().catch((failure: unknown) => {
+      log.warn(
+        { path, reason: messageOf(failure) },
+        'cannot read what the last agent knew about replicas; learning it again',
+      )
+      return undefined
+    })
+    const scheduler = new Scheduler(file, saved, deps)
+    const wake = () => scheduler.wake()
+    scope.defer(() => scheduler.stop())
+    scope.defer(serf.onChange(wake))
+    scope.defer(supervisor.onChange(wake))
+    scope.defer(supervisor.onConfigured(wake))
+    scope.defer(overrides.onChange(wake))
+    scope.defer(peers.answer(SHARE_CALL, service => scheduler.#answer(service)))
+    scheduler.#pass()
+    return scheduler
+  }
+
+  /** Runs a pass soon. */
+  wake(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    queueMicrotask(() => {
+      this.#isScheduled = false
+      this.#pass()
+    })
+  }
+
+  /** Says for which services this host starts no more replicas, and why. */
+  problems(): Problem[] {
+    return [...this.#shares].flatMap(([service, { obstacle }]) => {
+      const hasDetail = obstacle === 'no-image' || obstacle === 'starts-fail'
+      const detail = hasDetail ? this.#services.get(service)?.detail : undefined
+      return obstacle === undefined ? [] : { service, obstacle, detail }
+    })
+  }
+
+  /** Notes that this host has got the version of a deploy. */
+  tookDeploy(service: string, deploy: number): void {
+    this.#services.get(service)?.deploys.take(deploy)
+    this.wake()
+  }
+
+  /** Notes that a deploy is complete, and tells the ring. Hosts that did not take it are outdated from now on. */
+  finishedDeploy(service: string, deploy: number): void {
+    this.#services.get(service)?.deploys.hear(deploy, this.#deps.clock.wallMs())
+    this.wake()
+  }
+
+  /** Lets a host that has missed a deploy start replicas again. */
+  admit(service: string): void {
+    this.tookDeploy(service, 0)
+  }
+
+  /**
+   * Lets other hosts replace this host's replicas, and starts none from now on. Resolves when all are draining, if
+   * they have no other place, after their `ready.timeout`, or on abort. Never rejects.
+   */
+  async handOver(signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#deps
+    this.#isLeaving = true
+    this.#pass()
+    const startedMs = clock.nowMs()
+    const waiting = () =>
+      [...this.#services.values()].filter(
+        service => this.#isHandingOver(service.name) && clock.nowMs() < startedMs + service.startMsMax,
+      )
+    const isOver = () => signal.aborted || this.#isStopped || waiting().length === 0
+    if (isOver()) return
+    const services = waiting().map(({ name }) => name)
+    log.info(
+      { services },
+      'waiting until other hosts have replaced the replicas; to stop now, press Ctrl-C again or send a second SIGTERM',
+    )
+    const { promise, resolve } = deferred()
+    const check = () => isOver() && resolve()
+    const stopChecking = this.#passes.add(check)
+    signal.addEventListener('abort', check, { once: true })
+    await promise
+    stopChecking()
+    const left = services.filter(name => (this.#shares.get(name)?.serving ?? 0) > 0)
+    if (left.length > 0)
+      log.warn({ services: left }, 'some replicas stop before another host has replaced them')
+  }
+
+  /** Starts and stops nothing from now on. Can be called twice. */
+  async stop(): Promise<void> {
+    this.#isStopped = true
+    this.#timer.stop()
+    for (const service of this.#services.values()) service.stop()
+    this.#passes.notify()
+    await this.#written
+  }
+
+  #pass(): void {
+    const { clock, tags } = this.#deps
+    if (this.#isStopped) return
+    const hadServices = this.#services.size > 0
+    this.#followConfiguration()
+    if (this.#services.size === 0 && !hadServices) return this.#deps.supervisor.allowRemoving()
+    this.#peers = this.#observePeers()
+    this.#drains.update()
+    let decision = this.#placement.decide(this.#observe(), clock.nowMs())
+    // The share must tell about a start or a stop before anybody can ask for it.
+    while (decision.effects.map(effect => this.#perform(effect)).includes(true))
+      decision = this.#placement.decide(this.#observe(), clock.nowMs())
+    this.#measureIfDue(decision.shares)
+    this.#shares = decision.shares
+    announce(tags, [...decision.shares])
+    this.#allowRemovingIfSafe()
+    this.#save()
+    this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()
+    this.#timer.schedule(
+      Math.min(decision.nextAtMs ?? Number.POSITIVE_INFINITY, clock.nowMs() + PASS_MS),
+    )
+    this.#passes.notify()
+  }
+
+  #followConfiguration(): void {
+    const { supervisor } = this.#deps
+    const templates = templatesOf(supervisor)
+    for (const template of templates) {
+      const saved = this.#saved?.services.find(({ name }) => name === template.name)
+      const service =
+        this.#services.get(template.name) ??
+        new ScaledService(template, saved, {
+          ...this.#deps,
+          drains: this.#drains,
+          onChange: () => this.wake(),
+        })
+      service.configure(template)
+      this.#services.set(template.name, service)
+    }
+    for (const [name, service] of this.#services) {
+      service.isRemoved = !templates.some(template => template.name === name)
+      const hasLostScale = supervisor.wanted('configuration').some(spec => spec.name === name)
+      if (!service.isRemoved || (!hasLostScale && service.instances().length > 0)) continue
+      service.stop()
+      this.#services.delete(name)
+    }
+  }
+
+  /** Also tells placement if this host has slept, or has been cut off from all others. */
+  #observePeers(): Peer[] {
+    const { clock, serf } = this.#deps
+    const self = serf.local().name
+    const peers = serf
+      .members()
+      .filter(({ name }) => name !== self)
+      .map(peerOf)
+    const count = (wanted: Peer['status']) => peers.filter(({ status }) => status === wanted).length
+    // If only one other member has failed, nobody knows who was cut off.
+    const isAlone = count('alive') === 0 && count('failed') > 1
+    const hasSlept = clock.nowMs() - (this.#lastPassMs ?? clock.nowMs()) > SLEEP_MS
+    if (hasSlept || (this.#isAlone && !isAlone)) this.#placement.wasAway(clock.nowMs())
+    this.#isAlone = isAlone
+    if (peers.length > 0)
+      this.#hasKnownPeers = count('left') < peers.length || peers.some(({ shares }) => shares.size > 0)
+    return peers
+  }
+
+  #observe(): World {
+    const { serf, tags, memory, overrides, joinsOthers } = this.#deps
+    const peers = this.#peers
+    const services = [...this.#services.values()]
+    const balancer = balancerViewIn(tags.all())
+    const others = peers.flatMap(peer => (peer.status === 'alive' ? (peer.balancer ?? []) : []))
+    const { usedBytes, totalBytes } = memory.now()
+    const facts = {
+      peers,
+      balancers: balancer === undefined ? others : [balancer, ...others],
+      freeBytes:
+        totalBytes - usedBytes - services.reduce((sum, service) => sum + service.promisedBytes(), 0),
+      totalBytes,
+      isLeaving: this.#isLeaving,
+    }
+    return {
+      self: serf.local().name,
+      services: services.map(service =>
+        service.observe({ ...facts, override: overrides.get(service.name) }),
+      ),
+      balancer,
+      peers,
+      expectsPeers: joinsOthers || this.#hasKnownPeers,
+    }
+  }
+
+  /** @returns true if this host's replicas have changed */
+  #perform(effect: Effect): boolean {
+    const { supervisor, journal, log } = this.#deps
+    if (effect.kind === 'ask') {
+      void this.#ask(effect)
+      return false
+    }
+    const { service, cause } = effect
+    const replica = effect.kind === 'start' ? supervisor.addReplica(service) : effect.replica
+    if (replica === undefined) return false
+    if (effect.kind === 'stop') supervisor.removeReplica(replica)
+    const why = {
+      code: effect.kind === 'start' ? 'replica-starts' : 'replica-stops',
+      replica,
+      cause,
+    } as const
+    const what = toSentence(why)
+    log.info({ service }, what)
+    journal.append({
+      kind: 'guard',
+      guard: 'scale',
+      what,
+      pool: this.#services.get(service)?.template.pool,
+      why,
+    })
+    return true
+  }
+
+  async #ask({ id, service, hosts }: Extract<Effect, { kind: 'ask' }>): Promise<void> {
+    const { clock, peers } = this.#deps
+    const onAnswer = (host: string, share: Share) => {
+      if (!hosts.includes(host)) return
+      this.#placement.answered(id, host, share, clock.nowMs())
+      this.wake()
+    }
+    if (hosts.length <= NODES_ASKED_MAX) await peers.askNodes(SHARE_CALL, hosts, service, onAnswer)
+    else await peers.askHosts(SHARE_CALL, service, service, onAnswer).catch(() => undefined) // gossip has stopped
+  }
+
+  #answer(service: string): Promise<Share> | undefined {
+    if (!this.#services.has(service)) return undefined
+    this.#pass()
+    const share = this.#shares.get(service)
+    return share && Promise.resolve(share)
+  }
+
+  #isHandingOver(service: string): boolean {
+    const own = this.#shares.get(service)
+    return own !== undefined && isHandingOver(own, stayingShares(this.#peers, service))
+  }
+
+  #allowRemovingIfSafe(): void {
+    const services = [...this.#services.values()]
+    for (const service of services) {
+      const shares = [
+        this.#shares.get(service.name) ?? [],
+        stayingShares(this.#peers, service.name),
+      ].flat()
+      const [serving, coming] = [
+        sumOf(shares, 'serving'),
+        sumOf(shares, 'starting') + sumOf(shares, 'room'),
+      ]
+      if (serving >= (shares[0]?.number ?? 0) || (serving > 0 && coming === 0))
+        this.#placed.add(service)
+    }
+    const isSafe = (service: ScaledService) =>
+      service.isRemoved ? !this.#isHandingOver(service.name) : this.#placed.has(service)
+    if (services.every(isSafe)) this.#deps.supervisor.allowRemoving()
+  }
+
+  #measureIfDue(shares: ReadonlyMap<string, Share>): void {
+    const { clock, memory, log } = this.#deps
+    const hasNewReplica = [...shares].some(
+      ([name, { serving }]) => serving > (this.#shares.get(name)?.serving ?? 0),
+    )
+    if (hasNewReplica)
+      this.#nextMeasureMs = Math.min(this.#nextMeasureMs, clock.nowMs() + FIRST_MEASURE_MS)
+    if (clock.nowMs() < this.#nextMeasureMs || sumOf([...shares.values()], 'serving') === 0) return
+    this.#nextMeasureMs = clock.nowMs() + MEASURE_MS
+    const note = (measured: Awaited<ReturnType<HostMemory['byInstance']>>) => {
+      for (const service of this.#services.values()) service.noteMemory(measured)
+    }
+    memory
+      .byInstance()
+      .then(note, (failure: unknown) =>
+        log.debug({ reason: messageOf(failure) }, 'cannot measure the memory of replicas'),
+      )
+  }
+
+  #save(): void {
+    const { clock, log, path } = this.#deps
+    const facts = {
+      hasKnownPeers: this.#hasKnownPeers,
+      drains: [...this.#drains.drains],
+      services: [...this.#services.values()].map(service => service.saved()),
+    }
+    // The durations in placement's part change all the time. Its other values do not.
+    const json = JSON.stringify([facts, this.#placement.saved(0)])
+    if (json === this.#savedJson) return
+    this.#savedJson = json
+    this.#saved = { ...facts, atMs: clock.wallMs(), placement: this.#placement.saved(clock.nowMs()) }
+    this.#written = this.#file
+      .write(this.#saved)
+      .catch((failure: unknown) =>
+        log.warn(
+          { path, reason: messageOf(failure) },
+          'cannot save what this host knows about replicas; they keep running',
+        ),
+      )
+  }
+}
+
+function templatesOf(supervisor: Supervisor): Template[] {
+  return supervisor.wanted('configuration').filter((spec): spec is Template => spec.scale !== undefined)
+}
+
+function announce(tags: NodeTags, shares: readonly (readonly [service: string, Share])[]): void {
+  tags.setScaleTags(
+    'shares',
+    Object.fromEntries(shares.flatMap(([name, share]) => Object.entries(shareTags(name, share)))),
+  )
+}

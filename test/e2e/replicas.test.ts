@@ -1,0 +1,204 @@
+/** The hosts of a service with `scale` share its replicas. `prove-scale.test.ts` has the faults of whole machines. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, test } from 'vitest'
+import {
+  loadOn,
+  PATIENT_CHECK,
+  readyIn,
+  Tier,
+  type TierAgent,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+
+/** Starts the host `web-N`, whose service `web` has these settings. */
+function startHost(tier: Tier, host: number, web: object): TierAgent {
+  const name = `web-${host}`
+  const usual = (tier.services(name, host) as { web: { env: object } }).web
+  const services = { web: { ...usual, env: { ...usual.env, PORT: undefined }, port: 'auto', ...web } }
+  return tier.muster(name, host, { cluster: { join: [tier.gossip(1)] }, services })
+}
+
+async function replicasOn(host: TierAgent) {
+  return (await host.status()).services.filter(({ state }) => state === 'ready')
+}
+
+/** Waits until the hosts run these numbers of replicas and nothing else, and the balancer uses all. */
+async function untilSpread(
+  balancer: TierAgent,
+  hosts: readonly TierAgent[],
+  wanted: readonly number[],
+) {
+  const look = async () => ({
+    states: await Promise.all(
+      hosts.map(async host => (await host.status()).services.map(({ state }) => state)),
+    ),
+    inTraffic: (await readyIn(balancer)).length,
+  })
+  const states = wanted.map(count => Array.from({ length: count }, () => 'ready'))
+  const expected = JSON.stringify({ states, inTraffic: wanted.reduce((sum, count) => sum + count) })
+  await eventually(look, seen => JSON.stringify(seen) === expected)
+}
+
+/** Returns the lowest number of servers in traffic since a time, from the balancer's own records. */
+async function fewestSince(tier: Tier, balancer: TierAgent, sinceMs: number): Promise<number> {
+  const { records } = JSON.parse(
+    await tier.ask(balancer, 'history', '--kind', 'receipt', '-o', 'json', '-n', '1000'),
+  ) as {
+    records: { at: number; changes: { address: string; after: { state: string } | null }[] }[]
+  }
+  const inTraffic = new Set<string>()
+  const counts = records.flatMap(({ at, changes }) => {
+    for (const { address, after } of changes)
+      if (after?.state === 'ready') inTraffic.add(address)
+      else inTraffic.delete(address)
+    return at < sinceMs ? [] : inTraffic.size
+  })
+  return Math.min(...counts)
+}
+
+function edit(
+  agent: TierAgent,
+  change: (config: { services: Record<string, object | undefined> }) => void,
+): void {
+  const path = join(agent.directory, 'muster.yaml')
+  const config = JSON.parse(readFileSync(path, 'utf8')) as Parameters<typeof change>[0]
+  change(config)
+  writeFileSync(path, JSON.stringify(config))
+}
+
+async function twoHosts(tier: Tier, web: object = { scale: 2 }, other = web) {
+  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const hosts = [startHost(tier, 2, web), startHost(tier, 3, other)] as const
+  return { balancer, hosts }
+}
+
+describe('with scale', { tags: 'long' }, () => {
+  test('a drain, a reboot and a shutdown of a host start the replacements first', async () => {
+    await using tier = await Tier.open()
+    const {
+      balancer,
+      hosts: [first, second],
+    } = await twoHosts(tier)
+    await untilSpread(balancer, [first, second], [1, 1])
+    await using load = loadOn(tier)
+    const sinceMs = Date.now()
+
+    expect(await tier.ask(balancer, 'drain', 'web-2', '--timeout', '2m')).toContain('web-2 is drained')
+    await untilSpread(balancer, [first, second], [0, 2])
+    await expect(tier.ask(balancer, 'drain', 'web-3')).rejects.toThrow('web has no other place')
+    await tier.signal('web-2', 'TERM')
+    await first.process.exited
+    const rebooted = tier.startAgain('web-2', 2)
+    await untilSpread(balancer, [rebooted, second], [0, 2])
+    await tier.ask(balancer, 'drain', '--undo', 'web-2')
+    await untilSpread(balancer, [rebooted, second], [1, 1])
+    await tier.signal('web-3', 'TERM')
+    await second.process.exited
+    await untilSpread(balancer, [rebooted], [2])
+
+    expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+    expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
+  })
+
+  test('the next agent adopts the replicas, and a change to scale keeps the instance that runs', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const host = startHost(tier, 2, {})
+    await untilSpread(balancer, [host], [1])
+    const [{ pid } = {}] = await replicasOn(host)
+    edit(host, ({ services }) => Object.assign(services['web'] ?? {}, { scale: 3 }))
+    await tier.ask(host, 'apply')
+    await untilSpread(balancer, [host], [3])
+    const pids = (await replicasOn(host)).map(replica => replica.pid).sort()
+    expect(pids).toContain(pid)
+
+    await tier.signal('web-2', 'KILL')
+    await host.process.exited
+    const next = tier.startAgain('web-2', 2)
+    edit(next, ({ services }) => Object.assign(services['web'] ?? {}, { scale: 4 }))
+    await eventually(
+      () => tier.ask(next, 'apply'),
+      () => true,
+    )
+    await untilSpread(balancer, [next], [4])
+    expect((await replicasOn(next)).map(replica => replica.pid)).toEqual(expect.arrayContaining(pids))
+  })
+
+  test('a host that loses the service hands its replicas over first', async () => {
+    await using tier = await Tier.open()
+    const { balancer, hosts } = await twoHosts(tier)
+    await untilSpread(balancer, hosts, [1, 1])
+    const sinceMs = Date.now()
+    edit(hosts[0], ({ services }) => delete services['web'])
+    await tier.ask(hosts[0], 'apply')
+    await untilSpread(balancer, hosts, [0, 2])
+    expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
+  })
+
+  test('a replica that crashes again and again on one host runs on another', async () => {
+    await using tier = await Tier.open()
+    const { balancer, hosts } = await twoHosts(
+      tier,
+      { scale: 2 },
+      { scale: 2, command: 'echo no such library; exit 1' },
+    )
+    await untilSpread(balancer, [hosts[0]], [2])
+  })
+
+  test('a replica that hangs is replaced, although its agent answers', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer({}, {}, { http: '/', timeout: '2s' })
+    const web = { scale: 2, stop: { timeout: '1s' } }
+    const hosts = [startHost(tier, 2, web), startHost(tier, 3, web)] as const
+    await untilSpread(balancer, hosts, [1, 1])
+    const [{ pid = 0 } = {}] = await replicasOn(hosts[0])
+    await tier.signal(pid, 'STOP')
+    await eventually(
+      async () => ({
+        pids: (await Promise.all(hosts.map(replicasOn))).flat().map(replica => replica.pid),
+        inTraffic: await readyIn(balancer),
+      }),
+      ({ pids, inTraffic }) => !pids.includes(pid) && pids.length === 2 && inTraffic.length === 2,
+    )
+  })
+
+  test('a host whose replicas no balancer can reach does not take the place of one that works', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const good = startHost(tier, 2, { scale: 2 })
+    await untilSpread(balancer, [good], [2])
+    const sinceMs = Date.now()
+    const env = {
+      HOST: '127.0.0.1',
+      SERVER_IP: 'none',
+      SERVER_NAME: 'web-3',
+      SERVER_LEDGER: '/dev/null',
+    }
+    const hidden = startHost(tier, 3, { scale: 2, ip: '127.0.0.1', env })
+    await eventually(
+      () => hidden.process.output,
+      output => /replica web stops/.test(output),
+    )
+    await untilSpread(balancer, [good, hidden], [2, 0])
+    expect(await fewestSince(tier, balancer, sinceMs)).toBeGreaterThanOrEqual(2)
+  })
+
+  test('workers without a pool are shared, and move away from a drained host', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer()
+    const services = { jobs: { command: 'sleep 1000', scale: 2 } }
+    const hosts = [2, 3].map(host =>
+      tier.muster(`web-${host}`, host, { cluster: { join: [tier.gossip(1)] }, services }),
+    )
+    const untilCounts = (wanted: string) =>
+      eventually(
+        () => Promise.all(hosts.map(replicasOn)),
+        all => all.map(({ length }) => length).join() === wanted,
+      )
+    await untilCounts('1,1')
+    await tier.ask(balancer, 'drain', 'web-3', '--timeout', '2m')
+    await untilCounts('2,0')
+  })
+})
