@@ -30,6 +30,7 @@ import { createAgent } from './components/lifecycle.ts'
 import { keepOverrides } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import { reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
+import { scaleWithTraffic } from './components/scaling.ts'
 import {
   endWithMainService,
   manageDeploys,
@@ -84,6 +85,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   })
   const drains = manageDrains(node, balancing)
   const deploys = await manageDeploys(node)
+  await scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })

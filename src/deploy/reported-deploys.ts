@@ -41,6 +41,10 @@ export class ReportedDeploys implements Disposable {
     return this.#running().map(({ progress }) => jobOf(progress))
   }
 
+  isRunning(service: string): boolean {
+    return this.#running().some(({ progress }) => progress.service === service)
+  }
+
   /** Reports that `jobs` has changed. @returns a function that ends the reports */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)

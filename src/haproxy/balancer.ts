@@ -216,6 +216,11 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.reconciler.decisions.checkListeners.add(listener)
   }
 
+  /** Reports the pool of each request that begins to wait for a server. Large uploads wait elsewhere. */
+  onWait(listener: (pool: string) => void): () => void {
+    return this.#parts.requestQueue.waitListeners.add(listener)
+  }
+
   /** Reports when a guard begins or stops acting. */
   onGuard(listener: (change: GuardChange) => void): () => void {
     return this.#parts.reconciler.decisions.guardListeners.add(listener)

@@ -21,6 +21,8 @@ export { SECTIONS } from './config/sections.ts'
 export type { BalancerSettings, FrontendSettings, PoolSettings } from './config/schema.ts'
 export {
   type CountRequests,
+  countTunnels,
+  oldWorkerCounters,
   type NotableVisitors,
   notableVisitors,
   serverStatistics,

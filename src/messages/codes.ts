@@ -220,6 +220,20 @@ export type Warning =
   | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }
   /** All servers of the pool have reached their `maxconn`. */
   | { readonly code: 'requests-queue'; readonly pool: string; readonly queued: number }
+  /** The pool has more than one `scale`. All of `services` get the number of `first`, or of the pool's own `scale`. */
+  | {
+      readonly code: 'scale-conflict'
+      readonly pool: string
+      readonly first: string | undefined
+      readonly services: readonly string[]
+    }
+  /** With `min: 0`, requests cannot wait long enough for a start. `startMs` is undefined if they cannot wait at all. */
+  | {
+      readonly code: 'hold-too-short'
+      readonly pool: string
+      readonly holdMs: number
+      readonly startMs: number | undefined
+    }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */
   | { readonly code: 'no-requests'; readonly rate: number }
   /** Another balancer sees more harm than this one. */

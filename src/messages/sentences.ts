@@ -209,6 +209,14 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`most requests come with X-Forwarded-For, from ${addresses}. Muster ignores that header, so applications see the sender as the visitor. If the sender is your own proxy or CDN, add its addresses to balancer.trusted_proxies`,
   'requests-queue': ({ pool, queued }) =>
     say`all servers of pool ${pool} have reached their max_connections, and its queue has ${count(queued, 'request')}; add servers, or raise max_connections`,
+  'scale-conflict': ({ pool, first, services }) =>
+    first === undefined
+      ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
+      : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
+  'hold-too-short': ({ pool, holdMs, startMs }) =>
+    startMs === undefined
+      ? say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`
+      : say`the first replica of pool ${pool} took about ${age(startMs)} to start, but requests wait only ${age(holdMs)}, so some have failed. Raise balancer.pools.${pool}.hold.time, or write min: 1`,
   'no-requests': ({ rate }) =>
     say`no requests arrive; before, ${rate} arrived each second. Unless a load test has ended, check DNS, the firewall and the network in front of the balancers`,
   'other-balancer': ({ balancer, trouble }) => say`${balancer} reports: ${trouble}`,

@@ -1,10 +1,7 @@
 /** The settings `services.NAME.scale` and `balancer.pools.NAME.scale`. */
 import * as z from 'zod'
 import { conflict, count, duration, line, settings } from '../base/schema.ts'
-import { HOST_REPLICAS_MAX, REPLICAS_MAX } from './world.ts'
-
-/** Rough traffic needs a long memory: with 5 minutes, 35 times as many requests were late in a simulation. */
-const DOWN_AFTER_MS = 600_000
+import { DOWN_AFTER_MS, HOST_REPLICAS_MAX, REPLICAS_MAX } from './world.ts'
 
 const limits = {
   min: count(REPLICAS_MAX).describe(

@@ -3,5 +3,7 @@
  * slowly. It does not run away when more replicas do not help. The rule is pure; the simulator runs it, too.
  */
 export type { Demand, DemandReason, DemandTrouble } from './demand.ts'
+export { HostUsage } from './host-usage.ts'
 export { Overrides, scaledNamesIn } from './overrides.ts'
 export { type Advice, type RuleSettings, ScalingRule, type Second } from './rule.ts'
+export { Scaling } from './scaling.ts'

@@ -48,6 +48,8 @@ const COST_SECONDS = 60
 const SPARE = 1.1
 /** A need must be this far below a whole number before a replica goes. Else a need of about 3.0 would flap. */
 const FALL_MARGIN = 1.05
+/** `n / FALL_MARGIN * FALL_MARGIN` can be a little more than `n`. */
+const ROUNDING = 1e-9
 const FULL_SHARE = 0.9
 const IDLE_SHARE = 0.7
 /** A trial may double the replicas. It has helped if replicas and answers have both grown by half. */
@@ -104,7 +106,7 @@ export class ScalingRule {
     if (!isFailing && !isDeploying) this.#peaks.age(settings.downAfterMs)
     // In a deploy, only an overload raises the number.
     const rise = isDeploying && !isFull ? 0 : Math.ceil(need)
-    this.#peaks.add(Math.max(inUse, Math.min(settings.max, Math.ceil(need * FALL_MARGIN))))
+    this.#peaks.add(Math.max(inUse, Math.min(settings.max, Math.ceil(need * FALL_MARGIN - ROUNDING))))
     const kept = Math.min(this.#wanted, this.#peaks.highest())
     const { min, max } = settings
     this.#wanted = Math.min(max, Math.max(min, inUse, rise, kept))
@@ -147,10 +149,14 @@ export class ScalingRule {
     // The replicas can do at least what they are doing. In thin traffic the cost is mostly their idle time.
     const byAnswers =
       mean.good > 0 ? (SPARE * Math.max(1, mean.ready) * mean.arrived) / mean.good : Number.MAX_VALUE
-    const need = Math.min(byCost, byAnswers)
+    // WebSockets and other long connections cause work without arrivals. That work keeps its replicas.
+    const areLasting = (second.tunnels ?? 0) > 0 || mean.inFlight > RATE_SECONDS * mean.arrived
+    const byWork = areLasting ? Math.min(SPARE * mean.busy, second.ready / FALL_MARGIN) : 0
+    const need = Math.max(Math.min(byCost, byAnswers), byWork)
     if (this.#trial === undefined) return need
     const trialMax = TRIAL.growthMax * this.#trial.ready
-    const byTrial = isFull && this.#trial.seconds > RATE_SECONDS && mean.arrived > 0 ? byAnswers : 0
+    const isUsed = mean.arrived > 0 || areLasting
+    const byTrial = isFull && isUsed && this.#trial.seconds > RATE_SECONDS ? byAnswers : 0
     // On busy hosts each new replica makes the others wait longer, which would raise the cost without end.
     const needMax = second.areHostsBusy === true ? Math.max(trialMax, this.#wanted / FALL_MARGIN) : need
     return Math.max(Math.min(need, needMax), Math.min(byTrial, trialMax))
@@ -169,7 +175,7 @@ export class ScalingRule {
 
   #troubles(mean: Sample, second: Second, settings: RuleSettings, isFull: boolean): DemandTrouble[] {
     const doWait = this.#waitSeconds >= WAIT_SECONDS
-    const isIdle = second.cpu !== undefined && mean.cpu < IDLE_SHARE * mean.ready
+    const isIdle = mean.cpu < IDLE_SHARE * mean.ready
     if (settings.min === settings.max) return []
     if (doWait && second.areHostsBusy === true) return ['hosts-busy']
     if (isFull && (this.#trial?.secondsInVain ?? 0) >= FULL_SECONDS) return ['no-help']

@@ -6,6 +6,7 @@ import {
   formatAddress,
   hasCode,
   hideSecrets,
+  Listeners,
   MusterError,
   type Scope,
 } from '../../base/index.ts'
@@ -88,6 +89,7 @@ export class Balancing implements BalancerForDrains {
   /** @throws RuntimeSocketError */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly #trafficCounts = new TrafficCounts()
+  readonly #settingsChanges: Listeners
   readonly #deps: BalancingDeps
   readonly #config: AgentConfig
   /** The settings in force, without the routes of containers. */
@@ -108,6 +110,7 @@ export class Balancing implements BalancerForDrains {
     this.#own = own
     this.#admission = admission
     this.#deps = deps
+    this.#settingsChanges = new Listeners('settings', deps.log)
     this.balancer = deps.balancer
     this.countRequests = deps.countRequests
     this.serverStatistics = deps.serverStatistics
@@ -212,6 +215,7 @@ export class Balancing implements BalancerForDrains {
     this.#own = next.settings
     this.#admission = admission
     this.#refusedRoutes = refused
+    this.#settingsChanges.notify()
     providers.routes.remember(admission.hosts)
     const configured = providers.configure(admission.settings)
     this.updateServers() // at once, so that no member enters a new pool that is closed to the ring
@@ -251,6 +255,11 @@ export class Balancing implements BalancerForDrains {
   /** The settings in force: those in the files, or those of a rollback. With the routes of containers. */
   settings(): BalancerSettings {
     return this.#admission.settings
+  }
+
+  /** Reports that `settings` may have changed. @returns a function that ends the reports */
+  onSettings(listener: () => void): () => void {
+    return this.#settingsChanges.add(listener)
   }
 
   /** The number of members that the pool needs, beside the static servers in traffic. */

@@ -85,6 +85,17 @@ export class HostMeter {
   }
 }
 
+/** Returns the pids of each service, by its name. Reads all of /proc. */
+export async function findProcesses(
+  services: readonly ServiceStatus[],
+): Promise<Map<string, number[]>> {
+  const subjects = services.map(subjectOf)
+  const processes = await readProcesses(subjects.some(subject => subject.containerId !== undefined))
+  return new Map(
+    subjects.map(subject => [subject.name, processesOf(subject, { processes }).map(({ pid }) => pid)]),
+  )
+}
+
 function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
   const known = { name, pool: spec.pool, port: spec.port }
   // An agent in a container may see another process under the pid of a service's container.
@@ -110,7 +121,10 @@ async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<S
 }
 
 /** Returns the processes of a container, or those of a service's session with all their children. */
-function processesOf({ pid, containerId }: Subject, { processes }: Sample): ProcessUsage[] {
+function processesOf(
+  { pid, containerId }: Subject,
+  { processes }: Pick<Sample, 'processes'>,
+): ProcessUsage[] {
   if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
   const children = groupBy(processes, ({ parent }) => parent)
   const found = new Set(processes.filter(facts => facts.pid === pid || facts.session === pid))

@@ -221,6 +221,8 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['upload-timed-out', hasWarning('upload-timed-out')],
   ['answer-timed-out', hasWarning('answer-timed-out')],
   ['answer-refused', hasWarning('answer-refused')],
+  ['scale-conflict', hasWarning('scale-conflict')],
+  ['hold-too-short', hasWarning('hold-too-short')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
   ...LIST_RULES,

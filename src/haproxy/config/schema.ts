@@ -574,6 +574,12 @@ function completePool(
     report(['sticky'], '"header" and "cookie" exclude each other')
   if (tls?.verify === 'none' && tls.ca !== undefined)
     report(['server_tls', 'ca'], 'has no effect with "verify: none"')
+  const { scale, max_connections } = given
+  if (scale !== null && scale.min < scale.max && (scale.concurrency ?? max_connections) === null)
+    report(
+      ['scale'],
+      'needs "concurrency", because no agent measures these replicas. Write workers × threads of one replica, or about 3 for an event loop',
+    )
   // Connections to databases or mail servers are often silent for a long time.
   const serverMs = given.timeouts.server ?? (isTcp ? HOUR_MS : 30_000)
   const holdMsMax = isTcp ? 0 : Math.max(0, Math.min(HOLD_MS_MAX, serverMs - HOLD_SPARE_MS))

@@ -6,6 +6,7 @@ import {
   type ServerStatistics,
   parseBackends,
   parseStatistics,
+  parseTunnels,
   parseVisitors,
   SHOW_BACKENDS,
   SHOW_STATISTICS,
@@ -47,6 +48,23 @@ export function workerCounters(sockets: Sockets, clock: Clock): Promise<WorkerCo
     pid: workerOf(await session.command('show info'))?.pid,
     backends: parseBackends(await session.command(SHOW_BACKENDS)),
   }))
+}
+
+/** Counts the tunnels of each backend. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */
+export function countTunnels(sockets: Sockets, clock: Clock): Promise<Map<string, number>> {
+  return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
+    parseTunnels(await session.command('show sess')),
+  )
+}
+
+/** Reads the counters of all backends in all workers from before a reload. @throws RuntimeSocketError */
+export async function oldWorkerCounters({ master }: Sockets, clock: Clock): Promise<BackendCounters[]> {
+  const { oldWorkerPids } = await showProcesses(master, clock)
+  const options = { timeoutMs: QUICK_TIMEOUT_MS, clock }
+  const counters: BackendCounters[] = []
+  for (const pid of oldWorkerPids)
+    counters.push(...parseBackends(await askMaster(master, `@!${pid} ${SHOW_BACKENDS}`, options)))
+  return counters
 }
 
 /** Visitors that an operator should know. */

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { chmod, chown, rename, rm, stat } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import { type Clock, type Log, messageOf, sleep, type Timer } from '../../base/index.ts'
+import { type Clock, Listeners, type Log, messageOf, sleep, type Timer } from '../../base/index.ts'
 import {
   type BalancerConfig,
   doorPath,
@@ -116,6 +116,8 @@ interface HeldRequest {
  * In HAProxy's file, the queue of a pool is a server with the name `door`.
  */
 export class RequestQueue {
+  /** Get the pool of each request that begins to wait. */
+  readonly waitListeners: Listeners<string>
   readonly #deps: RequestQueueDeps
   readonly #listeners = new Map<string, Listener>()
   readonly #shared: Shared = { bytes: 0, stoppedPools: new Set(), listeners: this.#listeners }
@@ -125,6 +127,7 @@ export class RequestQueue {
 
   constructor(deps: RequestQueueDeps) {
     this.#deps = deps
+    this.waitListeners = new Listeners('waiting requests', deps.log)
   }
 
   countWaiting(pool?: string): number {
@@ -167,9 +170,10 @@ export class RequestQueue {
       return
     }
     try {
-      const listener = await Listener.open(pool, this.#deps.clock, this.#shared, () =>
-        this.#schedulePoll(),
-      )
+      const listener = await Listener.open(pool, this.#deps.clock, this.#shared, () => {
+        this.#schedulePoll()
+        this.waitListeners.notify(pool.name)
+      })
       this.#listeners.set(pool.path, listener)
     } catch (failure) {
       const fields = { pool: pool.name, path: pool.path, error: messageOf(failure) }

@@ -48,6 +48,10 @@ function countersOf(row: StatRow) {
   const ended = count('stot') - count('scur')
   return {
     backend: row('pxname'),
+    /** Requests and tunnels that are open now, also requests that wait. In mode tcp: connections. */
+    open: count('scur'),
+    /** Servers that take new requests. */
+    servers: count('act'),
     /** Requests that have begun. In mode tcp: connections. */
     requests: count('stot'),
     /** Answers with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
@@ -66,6 +70,17 @@ function countersOf(row: StatRow) {
     /** Average time until the answer began, ms, over the last 1024 requests. */
     responseMs: count('rtime'),
   }
+}
+
+/**
+ * Counts the tunnels of each backend in the answer to `show sess`. No counter has them. In a tunnel, HAProxy
+ * analyses neither direction any more (`an=00h`; seen in versions 2.6 and 3.2). All sessions of mode tcp look so.
+ */
+export function parseTunnels(sessions: string): Map<string, number> {
+  const tunnels = new Map<string, number>()
+  const lines = sessions.matchAll(/ be=(\S+) .* rq\[[^\]]*an=00h[^\]]*\] rp\[[^\]]*an=00h/g)
+  for (const [, backend = ''] of lines) tunnels.set(backend, (tunnels.get(backend) ?? 0) + 1)
+  return tunnels
 }
 
 /** Counts running and waiting requests and tunnels. */

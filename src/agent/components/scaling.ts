@@ -1,0 +1,47 @@
+import { componentLog } from '../../base/index.ts'
+import type { ReportedDeploys } from '../../deploy/index.ts'
+import { HostUsage, type Overrides, Scaling } from '../../scaling/index.ts'
+import type { Configuring } from '../apply/configuring.ts'
+import type { Balancing } from '../balancer/balancing.ts'
+import { findProcesses } from '../services/host-meter.ts'
+import type { NewNode } from './gossip.ts'
+
+interface ScalingParts {
+  readonly balancing: Balancing | undefined
+  readonly configuring: Configuring
+  readonly overrides: Overrides
+  readonly deploys: ReportedDeploys
+}
+
+/**
+ * A host tells how full its replicas are, and a balancer says how many the traffic needs.
+ * @returns undefined if this node is not a balancer
+ */
+export async function scaleWithTraffic(
+  node: NewNode,
+  parts: ScalingParts,
+): Promise<Scaling | undefined> {
+  const { config, clock, scope, components } = node
+  const { balancing, configuring, overrides, deploys } = parts
+  scope.use(new HostUsage({ ...node, specs: () => configuring.inForce.services, findProcesses }))
+  if (balancing === undefined) return undefined
+  const haproxy = await import('../../haproxy/index.ts')
+  const sockets = haproxy.socketPaths({ runDir: config.run_dir })
+  const { balancer } = balancing
+  const deps = {
+    ...node,
+    log: componentLog(node.log, 'balancer'),
+    overrides,
+    balancer,
+    pools: () => balancing.settings().pools,
+    onSettings: (listener: () => void) => balancing.onSettings(listener),
+    isDeploying: (service: string) => deploys.isRunning(service),
+    poolOfBackend: (backend: string) => balancer.poolOfBackend(backend),
+    workerCounters: () => haproxy.workerCounters(sockets, clock),
+    oldWorkerCounters: () => haproxy.oldWorkerCounters(sockets, clock),
+    countTunnels: () => haproxy.countTunnels(sockets, clock),
+  }
+  const scaling = Scaling.start(deps, scope)
+  components.add({ warnings: () => scaling.warnings() })
+  return scaling
+}

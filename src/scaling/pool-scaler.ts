@@ -1,0 +1,197 @@
+import { sumOf } from '../base/index.ts'
+import type { Warning } from '../messages/index.ts'
+import { DOWN_AFTER_MS, type Share } from '../placement/index.ts'
+import type { Counts, Usage, UsageRequest } from './calls.ts'
+import type { Demand } from './demand.ts'
+import { type Advice, ScalingRule, type Second } from './rule.ts'
+import type { ScaledPool } from './scaled-pools.ts'
+
+/** The counts of another balancer, and the answers of hosts, are used for so many seconds. */
+const COUNTS_SECONDS_MAX = 3
+const USAGE_SECONDS_MAX = 5
+/** Hosts are asked once in so many seconds. Without traffic, only their settings are of interest. */
+const ASK_SECONDS = { busy: 2, quiet: 30 }
+/** The traffic counts as over after this time. */
+const QUIET_SECONDS = 10
+/** After a start of the balancer, the servers of a command take this long to enter the pool. */
+const ARRIVAL_SECONDS = 15
+/** A host is busy if its replicas wait for a processor for this share of their time. */
+const BUSY_WAIT_SHARE = 0.25
+
+/** One scaled pool on one balancer: collects what others say, and feeds the rule. Pure. */
+export class PoolScaler {
+  pool: ScaledPool
+  readonly #rule = new ScalingRule()
+  /** Undefined before the first second. */
+  #advice: Advice | undefined
+  #seconds = 0
+  #usedAt = Number.NEGATIVE_INFINITY
+  #askedAt = Number.NEGATIVE_INFINITY
+  #isCrowded = false
+  readonly #otherCounts = new Map<string, { readonly counts: Counts; readonly at: number }>()
+  #usage: { readonly byHost: ReadonlyMap<string, Usage>; readonly at: number } | undefined
+  /** The members whose number has been taken over. */
+  #known: ReadonlySet<string> = new Set()
+  /** Defined from the end of a sleep until the first replica serves. */
+  #waking: { readonly at: number; hasFailed: boolean } | undefined
+  /** Defined if requests have failed during the last start after a sleep. */
+  #lateStartMs: number | undefined
+
+  constructor(pool: ScaledPool) {
+    this.pool = pool
+  }
+
+  demand(): Demand | undefined {
+    return this.#advice && { pool: this.pool.name, service: this.pool.service, ...this.#advice }
+  }
+
+  /** @param holdMs how long a request can wait for a server */
+  warnings(holdMs: number): Warning[] {
+    const { name: pool, min, max, conflict } = this.pool
+    const startMs = holdMs === 0 ? undefined : this.#lateStartMs
+    const isShort = min === 0 && max > 0 && (holdMs === 0 || (startMs ?? 0) > holdMs)
+    const hold = isShort ? ({ code: 'hold-too-short', pool, holdMs, startMs } as const) : undefined
+    return [conflict, hold].filter(warning => warning !== undefined)
+  }
+
+  /**
+   * Takes over the number of each member once. So a balancer that starts removes no replica, and
+   * balancers do not keep each other's numbers up for ever.
+   * @param numbers by member
+   */
+  takeOver(numbers: ReadonlyMap<string, number>): void {
+    for (const [member, number] of numbers) if (!this.#known.has(member)) this.#raiseTo(number)
+    this.#known = new Set([...this.#known, ...numbers.keys()])
+  }
+
+  /** Forgets the members that the ring has forgotten. */
+  keepMembers(names: ReadonlySet<string>): void {
+    this.#known = new Set([...this.#known].filter(name => names.has(name)))
+  }
+
+  /** Ends a sleep at once, because a request waits. @returns false if the pool did not sleep */
+  wake(): boolean {
+    if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
+    this.#raiseTo(1)
+    this.#waking = { at: this.#seconds, hasFailed: false }
+    return true
+  }
+
+  hearCounts(balancer: string, counts: Counts): void {
+    this.#otherCounts.set(balancer, { counts, at: this.#seconds })
+  }
+
+  hearUsage(byHost: ReadonlyMap<string, Usage>): void {
+    if (byHost.size > 0) this.#usage = { byHost, at: this.#seconds }
+  }
+
+  /** Returns the question for the hosts, if it is time for one. */
+  nextQuestion(): UsageRequest | undefined {
+    const { service } = this.pool
+    const isQuiet = this.#usage !== undefined && this.#seconds - this.#usedAt > QUIET_SECONDS
+    const isDue = this.#seconds - this.#askedAt >= (isQuiet ? ASK_SECONDS.quiet : ASK_SECONDS.busy)
+    if (service === undefined || !isDue) return undefined
+    this.#askedAt = this.#seconds
+    return { service, withBacklog: this.#isCrowded && this.#settings().concurrency === undefined }
+  }
+
+  /** Lets one second pass. @param state `isForced`: `muster scale` has set the number */
+  step(own: Counts & { ready: number }, state: { isDeploying: boolean; isForced: boolean }): void {
+    this.#seconds++
+    const { ready } = own
+    const counts = this.#withOthers(own)
+    if (isUsed(counts)) this.#usedAt = this.#seconds
+    if (counts.inFlight > ready) this.#isCrowded = true
+    else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
+    if (this.pool.service === undefined && !state.isForced && this.#seconds <= ARRIVAL_SECONDS)
+      this.#raiseTo(ready)
+    const isFresh = this.#usage !== undefined && this.#seconds - this.#usage.at <= USAGE_SECONDS_MAX
+    const { backlog, ...processors } = processorsOf(
+      isFresh ? this.#usage?.byHost : undefined,
+      this.pool.shares,
+    )
+    const second = {
+      ...counts,
+      ...processors,
+      ready,
+      queued: counts.queued + backlog,
+      isDeploying: state.isDeploying,
+    }
+    const wasAsleep = this.#advice?.wanted === 0
+    this.#advice = this.#rule.step(second, this.#settings())
+    if (wasAsleep && this.#advice.wanted > 0) this.#waking = { at: this.#seconds, hasFailed: false }
+    this.#watchStart(own)
+  }
+
+  #raiseTo(replicas: number): void {
+    const wanted = Math.min(replicas, this.pool.max)
+    this.#rule.raiseTo(wanted)
+    if (this.#advice !== undefined && wanted > this.#advice.wanted)
+      this.#advice = { ...this.#advice, wanted, reason: { code: 'traffic' } }
+  }
+
+  #withOthers(own: Counts): Counts {
+    for (const [balancer, { at }] of this.#otherCounts)
+      if (this.#seconds - at > COUNTS_SECONDS_MAX) this.#otherCounts.delete(balancer)
+    const all = [own, ...[...this.#otherCounts.values()].map(({ counts }) => counts)]
+    return {
+      arrived: sumOf(all, 'arrived'),
+      good: sumOf(all, 'good'),
+      failed: sumOf(all, 'failed'),
+      inFlight: sumOf(all, 'inFlight'),
+      queued: sumOf(all, 'queued'),
+      tunnels: sumOf(all, 'tunnels'),
+    }
+  }
+
+  /** If hosts differ, the setting counts that gives more replicas. */
+  #settings() {
+    const { min, max, settings } = this.pool
+    const answers = [...(this.#usage?.byHost.values() ?? [])]
+    const downAfterMs =
+      answers.length > 0 ? Math.max(...answers.map(usage => usage.downAfterMs)) : DOWN_AFTER_MS
+    const [concurrency] = answers.flatMap(usage => usage.concurrency ?? []).sort((a, b) => a - b)
+    return {
+      min,
+      max,
+      downAfterMs: settings.scale?.down_after ?? downAfterMs,
+      concurrency: settings.scale?.concurrency ?? concurrency ?? settings.max_connections ?? undefined,
+    }
+  }
+
+  #watchStart({ ready, failed }: Counts & { ready: number }): void {
+    if (this.#waking === undefined) return
+    this.#waking.hasFailed ||= failed > 0
+    if (ready > 0)
+      this.#lateStartMs = this.#waking.hasFailed ? (this.#seconds - this.#waking.at) * 1_000 : undefined
+    if (ready > 0 || this.#advice?.wanted === 0) this.#waking = undefined
+  }
+}
+
+export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): boolean {
+  return arrived + good + failed + inFlight + tunnels > 0
+}
+
+/** Adds up the answers of the hosts. The replicas of a silent host count like the others. */
+function processorsOf(
+  byHost: ReadonlyMap<string, Usage> = new Map(),
+  shares: ReadonlyMap<string, Share>,
+): Pick<Second, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
+  const answers = [...byHost.values()]
+  const [measured, backlog] = [sumOf(answers, 'measured'), sumOf(answers, 'backlog')]
+  if (measured === 0) return { cpu: undefined, backlog }
+  const silent = [...shares].flatMap(([host, share]) => (byHost.has(host) ? [] : share))
+  const factor = 1 + sumOf(silent, 'serving') / measured
+  const isBusy = (host: string) => {
+    const { measured = 0, cpuWait = 0 } = byHost.get(host) ?? {}
+    return measured > 0 && cpuWait >= BUSY_WAIT_SHARE * measured
+  }
+  const withRoom = [...shares].flatMap(([host, { room }]) => (room > 0 ? host : []))
+  const areHostsBusy = withRoom.length > 0 && withRoom.every(isBusy)
+  return {
+    cpu: factor * sumOf(answers, 'cpu'),
+    cpuWait: factor * sumOf(answers, 'cpuWait'),
+    areHostsBusy,
+    backlog,
+  }
+}

@@ -1,0 +1,205 @@
+import { type Clock, Listeners, type Log, messageOf, type Scope, type Timer } from '../base/index.ts'
+import {
+  balancerViewIn,
+  type NodeTags,
+  otherBalancers,
+  type PeerQueries,
+  wantedTags,
+} from '../cluster/index.ts'
+import type { Balancer } from '../haproxy/index.ts'
+import type { Warning } from '../messages/index.ts'
+import type { Engine, SerfMember } from '../serf/index.ts'
+import { COUNTS_CALL, type PoolCounts, POOLS_IN_CALL_MAX, USAGE_CALL } from './calls.ts'
+import type { Demand } from './demand.ts'
+import type { Overrides } from './overrides.ts'
+import { type CounterDeps, PoolCounter } from './pool-counter.ts'
+import { isUsed, PoolScaler } from './pool-scaler.ts'
+import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
+
+interface ScalingDeps extends CounterDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
+  readonly peers: PeerQueries
+  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  readonly overrides: Pick<Overrides, 'get'>
+  readonly balancer: Pick<Balancer, 'onWait' | 'status'>
+  /** Returns the balancer's pools in force. */
+  readonly pools: () => Readonly<Record<string, ScaledSettings>>
+  readonly onSettings: (listener: () => void) => () => void
+  readonly isDeploying: (service: string) => boolean
+}
+
+/**
+ * Runs the rule on a balancer, and announces the wanted numbers in its tags. While no pool is scaled, it
+ * does nothing. While HAProxy does not answer, the numbers stay.
+ */
+export class Scaling {
+  readonly #deps: ScalingDeps
+  readonly #changes: Listeners
+  readonly #scalers = new Map<string, PoolScaler>()
+  #counter: PoolCounter
+  /** Defined while a second is planned or running. */
+  #timer: Timer | undefined
+  #isStopped = false
+  /** The pools that had traffic in the last second. Other balancers hear once that it is over. */
+  #usedPools: ReadonlySet<string> = new Set()
+  #announcedJson = '[]'
+
+  private constructor(deps: ScalingDeps) {
+    this.#deps = deps
+    this.#changes = new Listeners('scaling', deps.log)
+    this.#counter = new PoolCounter(deps)
+  }
+
+  static start(deps: ScalingDeps, scope: Scope): Scaling {
+    const scaling = new Scaling(deps)
+    scope.defer(() => {
+      scaling.#isStopped = true
+      scaling.#timer?.cancel()
+    })
+    scope.defer(deps.serf.onChange(() => scaling.#findPools()))
+    scope.defer(deps.onSettings(() => scaling.#findPools()))
+    scope.defer(
+      deps.balancer.onWait(pool => {
+        if (scaling.#scalers.get(pool)?.wake() === true) scaling.#announce()
+      }),
+    )
+    scope.defer(deps.peers.answer(COUNTS_CALL, ({ balancer, pools }) => scaling.#hear(balancer, pools)))
+    scaling.#findPools()
+    return scaling
+  }
+
+  /** Has each pool with its own `scale`, and each whose service has `min` below `max`, once HAProxy has answered. */
+  demands(): readonly Demand[] {
+    return [...this.#scalers.values()].flatMap(scaler => scaler.demand() ?? [])
+  }
+
+  /** Reports a change of `demands`, except of their measured figures. @returns a function that ends the reports */
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  warnings(): Warning[] {
+    if (this.#scalers.size === 0) return []
+    const { pools } = this.#deps.balancer.status()
+    return pools.flatMap(({ name, holdMs }) => this.#scalers.get(name)?.warnings(holdMs) ?? [])
+  }
+
+  #findPools(): void {
+    const members = this.#deps.serf.members()
+    const pools = scaledPoolsOf(this.#deps.pools(), members)
+    for (const [name, { pool: before }] of this.#scalers)
+      if (!pools.some(pool => pool.name === name && pool.service === before.service))
+        this.#scalers.delete(name)
+    for (const pool of pools) {
+      const scaler = this.#scalers.get(pool.name) ?? new PoolScaler(pool)
+      this.#scalers.set(pool.name, scaler)
+      scaler.pool = pool
+      scaler.keepMembers(new Set(members.map(({ name }) => name)))
+      scaler.takeOver(this.#numbersOf(pool, members))
+    }
+    this.#announce()
+    if (this.#timer === undefined) this.#planSecond(0)
+  }
+
+  /** Returns the numbers of hosts and other balancers. A number that was forced is no need, and counts as 0. */
+  #numbersOf(pool: ScaledPool, members: readonly SerfMember[]): Map<string, number> {
+    const self = this.#deps.serf.local().name
+    const isForced = this.#isForced(pool)
+    const numbers = new Map([...pool.shares].map(([host, { number }]) => [host, isForced ? 0 : number]))
+    for (const { name, status, tags } of members) {
+      const wanted =
+        status === 'alive' && name !== self ? balancerViewIn(tags)?.wanted.get(pool.name) : undefined
+      if (wanted !== undefined) numbers.set(name, Math.max(wanted, numbers.get(name) ?? 0))
+    }
+    return numbers
+  }
+
+  #isForced({ name, service }: ScaledPool): boolean {
+    return this.#deps.overrides.get(service ?? name) !== undefined
+  }
+
+  #planSecond(delayMs: number): void {
+    const { clock, log } = this.#deps
+    this.#timer = undefined
+    if (this.#scalers.size === 0) this.#counter = new PoolCounter(this.#deps) // its counters get old
+    if (this.#scalers.size === 0 || this.#isStopped) return
+    this.#timer = clock.after(delayMs, () => {
+      const nextAtMs = clock.nowMs() + 1_000
+      void this.#runSecond()
+        .catch((failure: unknown) =>
+          log.debug(
+            { reason: messageOf(failure) },
+            'cannot count the traffic; the number of replicas stays',
+          ),
+        )
+        .then(() => this.#planSecond(Math.max(0, nextAtMs - clock.nowMs())))
+    })
+  }
+
+  async #runSecond(): Promise<void> {
+    const modes = new Map([...this.#scalers].map(([name, { pool }]) => [name, pool.settings.mode]))
+    const counts = await this.#counter.read(modes)
+    if (this.#isStopped) return
+    for (const [name, own] of counts) {
+      const scaler = this.#scalers.get(name)
+      if (scaler === undefined) continue
+      const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
+      scaler.step(own, { isDeploying, isForced: this.#isForced(scaler.pool) })
+      this.#askHosts(scaler)
+    }
+    this.#announce()
+    this.#tellBalancers([...counts].map(([pool, own]) => ({ ...own, pool })))
+  }
+
+  #askHosts(scaler: PoolScaler): void {
+    const request = scaler.nextQuestion()
+    if (request === undefined) return
+    this.#deps.peers
+      .askHosts(USAGE_CALL, request.service, request)
+      .then(answers =>
+        scaler.hearUsage(new Map([...answers].filter(([host]) => scaler.pool.shares.has(host)))),
+      )
+      .catch(() => undefined) // gossip has stopped
+  }
+
+  #tellBalancers(all: readonly PoolCounts[]): void {
+    const { serf, peers } = this.#deps
+    const news = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))
+    this.#usedPools = new Set(all.filter(isUsed).map(({ pool }) => pool))
+    if (otherBalancers(serf).length === 0) return
+    for (let index = 0; index < news.length; index += POOLS_IN_CALL_MAX) {
+      const pools = news.slice(index, index + POOLS_IN_CALL_MAX)
+      peers.askBalancers(COUNTS_CALL, { balancer: serf.local().name, pools }).catch(() => undefined)
+    }
+  }
+
+  #hear(balancer: string, pools: readonly PoolCounts[]): Promise<boolean> {
+    if (otherBalancers(this.#deps.serf).includes(balancer))
+      for (const counts of pools) this.#scalers.get(counts.pool)?.hearCounts(balancer, counts)
+    return Promise.resolve(true)
+  }
+
+  #announce(): void {
+    const demands = this.demands()
+    const json = JSON.stringify(
+      demands.map(({ pool, service, min, max, wanted, reason, troubles }) => [
+        pool,
+        service,
+        min,
+        max,
+        wanted,
+        reason.code,
+        troubles,
+      ]),
+    )
+    if (json === this.#announcedJson) return
+    this.#announcedJson = json
+    this.#deps.tags.setScaleTags(
+      'scaling',
+      wantedTags(new Map(demands.map(({ pool, wanted }) => [pool, wanted]))),
+    )
+    this.#changes.notify()
+  }
+}
