@@ -8,6 +8,7 @@ export { readSavedPlacement, type SavedPlacement } from './saved.ts'
 export {
   type BalancerView,
   type Cause,
+  DOWN_AFTER_MS,
   type Effect,
   emptyShare,
   HOST_REPLICAS_MAX,

@@ -7,6 +7,8 @@ const ZERO = {
   requests: 0,
   errors: 0,
   unanswered: 0,
+  open: 0,
+  servers: 0,
   answers: 0,
   clientAborts: 0,
   responseErrors: 0,

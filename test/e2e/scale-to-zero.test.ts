@@ -1,0 +1,118 @@
+/** `min: 0`: the last replica stops when nobody comes, and the next request starts one. */
+import { once } from 'node:events'
+import { expect, test } from 'vitest'
+import { WebSocket } from 'ws'
+import { ask, PATIENT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { apiRequest } from '../../src/api/index.ts'
+
+const PATIENT = { check: PATIENT_CHECK, hold: { time: '50s' }, timeouts: { server: '60s' } }
+
+test('with min: 0 a request starts the first replica, which stops when nobody comes, and starts again', async () => {
+  await using tier = await Tier.open()
+  const { host } = await startSleeping(tier, PATIENT)
+  expect(await replicasOn(host)).toEqual([])
+  expect(await ask(tier.site)).toBe('host')
+  await untilAsleep(host) // although HAProxy checks the replica each second
+  expect((await fetch(tier.site, { method: 'POST', body: 'x' })).status).toBe(200)
+})
+
+test('no request is lost that comes while the last replica stops', { tags: 'long' }, async () => {
+  await using tier = await Tier.open()
+  const { balancer, host } = await startSleeping(tier, PATIENT)
+  const moments = [
+    async () => (await wantedOn(balancer)) === 'web:0',
+    async () => (await replicasOn(host)).every(state => state !== 'ready'),
+    async () => (await replicasOn(host)).length === 0,
+  ]
+  expect(await ask(tier.site)).toBe('host')
+  for (const hasCome of [...moments, ...moments, ...moments]) {
+    await eventually(hasCome, yes => yes)
+    const answers = await Promise.all(['GET', 'POST'].map(method => fetch(tier.site, { method })))
+    expect(answers.map(({ status }) => status)).toEqual([200, 200])
+  }
+})
+
+test('an open WebSocket keeps the last replica, also across a reload', { tags: 'long' }, async () => {
+  await using tier = await Tier.open()
+  const other = {
+    ...PATIENT,
+    scale: { min: 0, max: 1, concurrency: 1, down_after: '3s', command: 'true' },
+  }
+  const { balancer, host } = await startSleeping(tier, PATIENT, { other })
+  const socket = new WebSocket(tier.site.replace('http', 'ws'))
+  await once(socket, 'open')
+  /** The pool `other` has a longer `down_after`. When it sleeps again, `web` has had the time for that, too. */
+  const outlastOther = async () => {
+    await fetch(`${tier.site}other`, { signal: AbortSignal.timeout(1_500) }).catch(() => undefined)
+    for (const number of [1, 0])
+      await eventually(
+        () => wantedOn(balancer),
+        wanted => wanted?.endsWith(`other:${number}`) === true,
+      )
+    expect(await wantedOn(balancer)).toBe('web:1,other:0')
+  }
+  await outlastOther()
+  const file = `${balancer.directory}/muster.yaml`
+  await tier.exec('sed', '-i', 's/"60s"/"61s"/', file)
+  expect(await tier.ask(balancer, 'apply')).toContain('reload')
+  await outlastOther()
+  socket.send('still here')
+  expect(String(await once(socket, 'message'))).toContain('still here')
+  socket.close()
+  await untilAsleep(host)
+})
+
+test('status warns if requests cannot wait for the first replica', { tags: 'long' }, async () => {
+  await using tier = await Tier.open()
+  const { balancer } = await startSleeping(tier, { check: PATIENT_CHECK, hold: { time: '0s' } })
+  expect(await tier.ask(balancer, 'why', 'web').catch(String)).toContain('its requests cannot wait')
+  await tier.exec('sed', '-i', 's/"0s"/"10ms"/', `${balancer.directory}/muster.yaml`)
+  await tier.ask(balancer, 'apply')
+  await eventually(
+    async () => `${await ask(tier.site)} ${await tier.ask(balancer, 'status').catch(String)}`,
+    text => text.includes('Raise balancer.pools.web.hold.time'),
+  )
+})
+
+async function startSleeping(tier: Tier, web: object, otherPools: object = {}) {
+  const routes = Object.keys(otherPools).map(pool => ({ path: `/${pool}`, pool }))
+  const frontends = { http: { bind: new URL(tier.site).host, pool: 'web', routes } }
+  const balancer = tier.balancer(
+    {},
+    { balancer: { stats: false, frontends, pools: { web, ...otherPools } } },
+  )
+  const env = {
+    HOST: tier.ip(2),
+    SERVER_IP: tier.ip(2),
+    SERVER_NAME: 'host',
+    SERVER_LEDGER: '/dev/null',
+  }
+  const scale = { min: 0, max: 2, down_after: '1s' }
+  const service = { command: [process.execPath, tier.webapp], env, pool: 'web', port: 'auto', scale }
+  const host = tier.muster('host', 2, {
+    cluster: { join: [tier.gossip(1)] },
+    services: { web: service },
+  })
+  await eventually(
+    () => wantedOn(balancer),
+    wanted => wanted?.startsWith('web:0') === true,
+  )
+  return { balancer, host }
+}
+
+async function wantedOn({ socket, name }: TierAgent): Promise<string | undefined> {
+  const { members } = await apiRequest(socket, 'GET /v1/members')
+  return members.find(member => member.name === name)?.tags['muster.wanted']
+}
+
+async function replicasOn(host: TierAgent): Promise<string[]> {
+  return (await host.status()).services.map(({ state }) => state)
+}
+
+async function untilAsleep(host: TierAgent): Promise<void> {
+  await eventually(
+    () => replicasOn(host),
+    states => states.length === 0,
+  )
+}
