@@ -72,11 +72,11 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)
-  await scheduleReplicas(node, overrides)
+  const scheduler = await scheduleReplicas(node, overrides)
   const handlers = handleEvents(node)
 
   // The parts that change and explain a running node.
-  const services = manageServices(node, { balancing, containers })
+  const services = manageServices(node, { balancing, containers, scheduler })
   const configuring = await manageConfiguration(node, config, {
     ...balancer,
     services,

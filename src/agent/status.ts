@@ -35,7 +35,12 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     ...(await balancerReport(balancing, supervisor, missing)),
     certificates,
   }
-  return { node, pid, version: VERSION, members, services, warnings, findings, balancer }
+  const scaled = supervisor.wanted('configuration').filter(({ scale }) => scale !== undefined)
+  const templates =
+    scaled.length === 0
+      ? undefined
+      : scaled.map(({ name, pool, release }) => ({ name, pool, hasRelease: release !== undefined }))
+  return { node, pid, version: VERSION, members, services, templates, warnings, findings, balancer }
 }
 
 /** In reports, `why` is a code with fields, and `reason` is its sentence. */

@@ -29,6 +29,7 @@ const pool = params.filter.describe('Default: all pools of the server.')
 const force = params.flag.describe('Goes on even if too few servers are left. Needs a `reason`.')
 const reason = params.reason.describe('One line, for the history.')
 const dryRun = params.flag.describe('Changes nothing, and only returns the plan.')
+const deployNumber = params.wholeNumber(z.int().min(1))
 const releaseId = params.text.describe('The `id` that the start of the run has returned.')
 const keyUser = params.text
   .overwrite(name => name.replaceAll(/\p{C}/gu, '').slice(0, KEY_USER_CHARACTERS_MAX))
@@ -211,7 +212,11 @@ export const ROUTES = {
   'POST /v1/restart': {
     summary: 'Begins to replace the running instances of a service of this host.',
     rights: ['socket', 'operator', 'ring'],
-    query: z.object({ service, user }),
+    query: z.object({
+      service,
+      user,
+      deploy: deployNumber.optional().describe('With `scale`: the number of the deploy that asks.'),
+    }),
     answer: 'RestartBegun',
     audit: { command: ['restart'], handlerRecords: 'begun' },
   },
@@ -302,6 +307,18 @@ export const ROUTES = {
     rights: ['socket'],
     query: z.object({ id: deployText }),
     answer: 'StopBegun',
+  },
+  'POST /v1/deploy-step': {
+    summary: 'Tells a host of a service with `scale` that a deploy has begun, or is complete.',
+    rights: ['socket', 'ring'],
+    query: z.object({
+      service,
+      deploy: deployNumber.describe('The number of the deploy.'),
+      step: z
+        .enum(['begun', 'complete'], 'takes begun or complete')
+        .describe('Only hosts that have taken part are told `complete`.'),
+    }),
+    answer: 'StepNoted',
   },
   'POST /v1/deploy-progress': {
     summary: 'Tells a balancer how far a deploy is.',

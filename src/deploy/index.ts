@@ -6,9 +6,10 @@
  * On the host that runs the deploy: `jobs.ts` starts it, `plan.ts` decides the steps, `run.ts` carries them
  * out, and `progress.ts` tells the balancers. There, `reported-deploys.ts` shows it and takes a stop.
  * On each host of the service: `releases.ts` runs the command `release`, and `rollout.ts` tells how far
- * a restart is.
+ * a restart is. With `scale`, `scaled-restarts.ts` gets the image and notes the host's version.
  */
 export { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'
-export { rolloutOf } from './rollout.ts'
+export { rolloutOf, trafficOfAll } from './rollout.ts'
+export { ScaledRestarts } from './scaled-restarts.ts'
 export { startDeploys } from './start-deploys.ts'

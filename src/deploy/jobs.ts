@@ -162,10 +162,10 @@ export class DeployJobs {
 
   async #plan(request: DeployRequest): Promise<DeployPlan> {
     const { signal } = this.#agentStop
-    const ring = await observeRing(this.#deps.socket, branchOf(signal)).finally(() => {
+    const ring = await observeRing(this.#deps.socket, request.service, branchOf(signal)).finally(() => {
       if (signal.aborted) throw new RefusedError('this agent is stopping')
     })
-    return planDeploy(request, ring)
+    return planDeploy(request, ring, this.#deps.clock.wallMs())
   }
 
   /** Looks for a deploy that another host runs. A host that does not answer counts as running none. */
@@ -223,5 +223,18 @@ function firstStateOf(request: DeployRequest, plan: DeployPlan, clock: Clock): D
   const { id, service, user = 'operator' } = request
   const { pools, hasRelease, releaseHost, hosts: unchanged } = plan
   const since = new Date(clock.wallMs()).toISOString()
-  return { id, service, user, since, pools, hasRelease, releaseHost, hosts: [], unchanged, missed: [] }
+  const isScaled = plan.scaledHosts.length > 0 || undefined
+  return {
+    id,
+    service,
+    user,
+    since,
+    pools,
+    isScaled,
+    hasRelease,
+    releaseHost,
+    hosts: [],
+    unchanged,
+    missed: [],
+  }
 }

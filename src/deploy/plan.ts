@@ -5,8 +5,9 @@ import {
   NotFoundError,
   type RequestOf,
 } from '../api/index.ts'
-import { isBalancer, poolsIn } from '../cluster/index.ts'
+import { isBalancer, poolsIn, sharesIn } from '../cluster/index.ts'
 import { joinNames } from '../messages/index.ts'
+import { highestDeploy, type Share } from '../placement/index.ts'
 
 /** An operator's wish to give a service its new version on all hosts. */
 export type DeployRequest = RequestOf<'POST /v1/deploy'>
@@ -19,11 +20,17 @@ export interface DeployPlan {
   readonly hasRelease: boolean
   /** In the order of their restarts. */
   readonly hosts: readonly string[]
+  /** The hosts whose service has `scale`. Each of them notes the deploy's `number`. */
+  readonly scaledHosts: readonly string[]
+  /** Above the numbers of all earlier deploys. */
+  readonly number: number
   /** For this long, the answers of the first host are compared with those of the others. */
   readonly watchMs: number
   /** The size of a group. */
   readonly atOnce: number
   readonly lost: readonly LostHost[]
+  /** The failed hosts whose service has `scale`. They need no drain, because their number stays behind. */
+  readonly lostScaled: readonly string[]
   /** The pools of the service, usually one. */
   readonly pools: readonly string[]
   /** They are told how far the deploy is. */
@@ -41,7 +48,7 @@ export interface LostHost {
 interface ObservedRing {
   readonly members: readonly MemberReport[]
   /** For each alive member that has answered, by its name. */
-  readonly statuses: ReadonlyMap<string, Pick<AgentStatus, 'services' | 'balancer'>>
+  readonly statuses: ReadonlyMap<string, Pick<AgentStatus, 'services' | 'templates' | 'balancer'>>
 }
 
 const WATCH_MS = 10_000
@@ -49,9 +56,13 @@ const WATCH_MS = 10_000
 /**
  * Asks all alive members for their services. A host without a pool need not answer: it is a balancer or a
  * plain Serf agent.
- * @throws the error of an agent that has a pool and does not answer
+ * @throws the error of an agent that does not answer, and has a pool or a share of the service
  */
-export async function observeRing(socket: string, signal: AbortSignal): Promise<ObservedRing> {
+export async function observeRing(
+  socket: string,
+  service: string,
+  signal: AbortSignal,
+): Promise<ObservedRing> {
   const { members } = await apiRequest(socket, 'GET /v1/members', {}, signal)
   const statuses = new Map<string, AgentStatus>()
   const alive = members.filter(({ status }) => status === 'alive')
@@ -60,7 +71,7 @@ export async function observeRing(socket: string, signal: AbortSignal): Promise<
       try {
         statuses.set(node, await apiRequest(socket, 'GET /v1/status', { node }, branchOf(signal)))
       } catch (failure) {
-        if (poolsIn(tags).length > 0) throw failure
+        if (poolsIn(tags).length > 0 || sharesIn(tags).has(service)) throw failure
       }
     }),
   )
@@ -73,9 +84,9 @@ export function branchOf(signal: AbortSignal): AbortSignal {
 }
 
 /** Plans a deploy. Changes nothing. @throws NotFoundError if no host runs the service */
-export function planDeploy(request: DeployRequest, ring: ObservedRing): DeployPlan {
-  const all = [...ring.statuses].flatMap(([node, { services }]) =>
-    services.map(({ name, pool, hasRelease }) => ({ node, name, pool, hasRelease })),
+export function planDeploy(request: DeployRequest, ring: ObservedRing, wallMs: number): DeployPlan {
+  const all = [...ring.statuses].flatMap(([node, { services, templates = [] }]) =>
+    [...services, ...templates].map(({ name, pool, hasRelease }) => ({ node, name, pool, hasRelease })),
   )
   const instances = all.filter(({ name }) => name === request.service)
   if (instances.length === 0) {
@@ -84,7 +95,13 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing): DeployPl
       `no host has a service ${request.service}; services in the ring: ${known.length > 0 ? joinNames(known) : 'none'}`,
     )
   }
-  const hosts = sortedOnce(instances.map(({ node }) => node))
+  const shares = sharesOf(request.service, ring.members)
+  const hosts = sortedOnce(instances.map(({ node }) => node)).sort(
+    (a, b) => rankOf(shares.get(a)) - rankOf(shares.get(b)),
+  )
+  const isScaled = (node: string) =>
+    ring.statuses.get(node)?.templates?.some(({ name }) => name === request.service) === true
+  const failed = ring.members.filter(({ status }) => status === 'failed').map(({ name }) => name)
   const pools = sortedOnce(instances.flatMap(({ pool }) => pool ?? []))
   const withRelease = instances.filter(({ hasRelease }) => hasRelease).map(({ node }) => node)
   // With `always`, the first host says so if it has no such command.
@@ -94,12 +111,38 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing): DeployPl
     releaseHost: request.release === 'never' ? undefined : releaseHost,
     hasRelease: releaseHost !== undefined,
     hosts,
+    scaledHosts: hosts.filter(isScaled),
+    number: nextNumber([...shares.values()], wallMs),
     watchMs: request.watchFor ?? WATCH_MS,
     atOnce: request.atOnce ?? 1,
-    lost: lostHosts(ring, pools),
+    lost: lostHosts(ring, pools).filter(({ node }) => !shares.has(node)),
+    lostScaled: failed.filter(node => shares.has(node)),
     pools,
     balancers: balancers.map(({ name }) => name),
   }
+}
+
+/** Returns the shares of a service by their host. */
+function sharesOf(service: string, members: readonly MemberReport[]): Map<string, Share> {
+  return new Map(
+    members.flatMap(({ name, tags }) => {
+      const share = sharesIn(tags).get(service)
+      return share === undefined ? [] : [[name, share] as const]
+    }),
+  )
+}
+
+/** Hosts that can prove a version come first. A host without a replica must not get an unproved image. */
+function rankOf(share: Share | undefined): number {
+  if (share === undefined) return 0
+  if (share.serving + share.starting === 0) return 2
+  return share.serving > 0 && !share.isOutdated && !share.isEmptied ? 0 : 1
+}
+
+/** The time of day puts the number above those of hosts that the ring has forgotten. */
+function nextNumber(shares: readonly Share[], wallMs: number): number {
+  const known = shares.flatMap(({ deploy, took }) => [deploy, took])
+  return Math.max(highestDeploy(known, wallMs) + 1, Math.floor(wallMs / 1_000))
 }
 
 function lostHosts({ members, statuses }: ObservedRing, pools: readonly string[]): LostHost[] {

@@ -2,7 +2,7 @@ import type { RolloutReport, TrafficReport } from '../api/index.ts'
 import type { Clock } from '../base/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
-import { type DrainCourse, POOL_CALL, type PoolAnswer } from '../drain/index.ts'
+import { type DrainCourse, POOL_CALL } from '../drain/index.ts'
 import { balancersIn, type PeerQueries } from '../cluster/index.ts'
 import { type Rollout, toSentence, type Warning } from '../messages/index.ts'
 
@@ -59,7 +59,12 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     const also = reason?.code === 'probe-failed' ? reason.also : undefined
     return report({ code: 'rollout-starting', problem, also })
   }
-  return await inTraffic(successor, deps, report)
+  const inTrafficReport = await inTraffic(successor, deps, report)
+  // A deploy must not be complete while an old replica still gets requests.
+  const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
+  if (inTrafficReport.state !== 'done' || spec.scale === undefined || !isOldInUse)
+    return inTrafficReport
+  return report(deps.warning?.code === 'turn-waits' ? deps.warning : { code: 'rollout-waits' })
 }
 
 async function inTraffic(
@@ -92,7 +97,23 @@ async function inTraffic(
   )
 }
 
-function sumOf(answers: readonly PoolAnswer[]): TrafficReport {
+/**
+ * Counts all replicas of a host as one. Else their errors would excuse each other.
+ * @param reports of each replica. Each has the other replicas among the other servers
+ */
+export function trafficOfAll(reports: readonly TrafficReport[]): TrafficReport | undefined {
+  const [first] = reports
+  if (first === undefined) return undefined
+  const { requests, errors5xx } = sumOf(reports)
+  return {
+    requests,
+    errors5xx,
+    otherRequests: Math.max(0, first.requests + first.otherRequests - requests),
+    otherErrors5xx: Math.max(0, first.errors5xx + first.otherErrors5xx - errors5xx),
+  }
+}
+
+function sumOf(answers: readonly TrafficReport[]): TrafficReport {
   const sum = (count: keyof TrafficReport) =>
     answers.reduce((total, answer) => total + answer[count], 0)
   return {

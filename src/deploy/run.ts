@@ -6,8 +6,9 @@ import {
   RefusedError,
   type RolloutOutcome,
 } from '../api/index.ts'
-import { type Clock, messageOf } from '../base/index.ts'
-import { runRelease, type Target, waitForRollout } from './client.ts'
+import { type Clock, messageOf, sleep } from '../base/index.ts'
+import { isSilence, PATIENCE_MS, runRelease, type Target, waitForRollout } from './client.ts'
+import { HostLoss } from './host-loss.ts'
 import { branchOf, type DeployPlan, type LostHost } from './plan.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
@@ -28,18 +29,25 @@ interface RunDeps {
   readonly agentStop: AbortSignal
 }
 
+const RETRY_MS = 500
+
 /**
  * Carries out the plan of one deploy. If a host does not get ready, crashes soon after, or answers many
- * more errors than the others, the remaining hosts keep their version.
+ * more errors than the others, the remaining hosts keep their version. With `scale`, a host that is lost
+ * does not end the deploy: others replace its replicas, and it is outdated when it comes back.
  */
 export class DeployRun {
   readonly #deps: RunDeps
   /** Aborted by Ctrl-C, and when the agent stops. */
   readonly #signal: AbortSignal
+  readonly #number: number
   #plan: DeployPlan
+  /** The hosts with `scale` that were lost during their turn. They get no second one. */
+  readonly #dropped: string[] = []
 
   constructor(plan: DeployPlan, deps: RunDeps) {
     this.#plan = plan
+    this.#number = plan.number
     this.#deps = deps
     this.#signal = AbortSignal.any([deps.interrupt, deps.agentStop])
   }
@@ -48,14 +56,14 @@ export class DeployRun {
   async run(): Promise<void> {
     const { record, reporter, agentStop, save } = this.#deps
     try {
+      if (!this.#signal.aborted) await this.#tell(this.#plan.scaledHosts, 'begun')
       if (await this.#release()) await this.#restartHosts()
     } catch (failure) {
       const error = { message: messageOf(failure), isRefused: failure instanceof RefusedError }
       if (!agentStop.aborted) record.update({ error })
     }
     const end = this.#end()
-    const missed: MissedHost[] = []
-    for (const host of this.#plan.lost) missed.push(await this.#keepOut(host, end))
+    const missed = await this.#keepOldVersionsOut(end)
     // A command that sees the end must find it in the history, too.
     await reporter.report(progressOf({ ...record.state, end }))
     record.update({ end, missed, stoppedBy: reporter.stoppedBy })
@@ -93,8 +101,7 @@ export class DeployRun {
       await Promise.all(group.map(node => this.#deployTo(node, { isWatched: !isProved })))
       await save()
       if (this.#signal.aborted || this.#hasFailedHost()) return
-      // One host proves the new version. A drained one cannot, because it gets no requests.
-      isProved = record.state.hosts.some(({ why }) => why.code !== 'rollout-drained')
+      isProved = record.state.hosts.some(canProve)
       if (record.state.unchanged.length === 0) await this.#addReturnedHosts()
     }
   }
@@ -109,38 +116,66 @@ export class DeployRun {
 
   async #deployTo(node: string, { isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const { record, agentStop } = this.#deps
+    const target = this.#target(node)
+    using loss = this.#plan.scaledHosts.includes(node) ? new HostLoss(target) : undefined
+    const signal = AbortSignal.any([this.#signal, loss?.signal ?? this.#signal])
     let outcome: RolloutOutcome
+    let hasBegun = false
     try {
-      outcome = await this.#restart(node)
-      if (isWatched && outcome.state === 'done' && outcome.why.code !== 'rollout-drained')
-        outcome = await this.#watch(node, outcome)
+      await this.#restart(node, loss)
+      hasBegun = true
+      outcome = await waitForRollout(target, signal, sentence =>
+        record.add({ code: 'host-progress', node, sentence }),
+      )
+      if (isWatched && outcome.state === 'done' && canProve(outcome))
+        outcome = await this.#watch(node, outcome, signal)
     } catch (failure) {
       if (agentStop.aborted) return // the host may have got the request
       outcome = this.#outcome('failed', 'refused', messageOf(failure))
+    }
+    if (loss?.signal.aborted === true) {
+      const isOnlyHost = record.state.hosts.length + record.state.unchanged.length === 1
+      // A version that is not proved may be what has killed the host.
+      if (!(isWatched && hasBegun) && !isOnlyHost) return this.#drop(node)
+      outcome = this.#outcome('failed', 'lost', 'the host was lost before the new version was proved')
     }
     const ended: HostOutcome = { ...outcome, node }
     record.update({ hosts: record.state.hosts.map(host => (host.node === node ? ended : host)) })
     if (outcome.state !== 'running') record.add({ code: 'host-ended', host: ended })
   }
 
-  async #restart(node: string): Promise<RolloutOutcome> {
-    const { socket, record, agentStop } = this.#deps
-    const { service, user } = record.state
-    await apiRequest(socket, 'POST /v1/restart', { service, node, user }, branchOf(agentStop))
-    return await waitForRollout(this.#target(node), branchOf(this.#signal), sentence =>
-      record.add({ code: 'host-progress', node, sentence }),
-    )
+  #drop(node: string): void {
+    const { record } = this.#deps
+    this.#dropped.push(node)
+    record.update({ hosts: record.state.hosts.filter(host => host.node !== node) })
+    record.add({ code: 'host-lost', node })
   }
 
-  async #watch(node: string, before: RolloutOutcome): Promise<RolloutOutcome> {
+  /** A host with `scale` is asked until it answers or is lost. It restarts only once for each number. */
+  async #restart(node: string, loss: HostLoss | undefined): Promise<void> {
+    const { socket, clock, record, agentStop } = this.#deps
+    const { service, user } = record.state
+    const request = { service, node, user, deploy: loss && this.#number }
+    const signal = AbortSignal.any([agentStop, loss?.signal ?? agentStop])
+    const untilMs = clock.nowMs() + PATIENCE_MS
+    for (let tries = 0; ; tries++) {
+      try {
+        const { stopsFirst } = await apiRequest(socket, 'POST /v1/restart', request, signal)
+        if (stopsFirst === true) record.add({ code: 'host-stops-first', node })
+        return
+      } catch (failure) {
+        const isOver = loss === undefined || this.#signal.aborted || clock.nowMs() > untilMs
+        if (isOver || signal.aborted || !isSilence(failure)) throw failure
+        if (tries === 0) record.add({ code: 'host-progress', node, sentence: messageOf(failure) })
+        await sleep(clock, RETRY_MS, signal)
+      }
+    }
+  }
+
+  async #watch(node: string, before: RolloutOutcome, signal: AbortSignal): Promise<RolloutOutcome> {
     const { watchMs, hosts } = this.#plan
     this.#deps.record.add({ code: 'host-watched', node, forMs: watchMs })
-    const { outcome, problem } = await watchNewVersion(
-      this.#target(node),
-      before,
-      watchMs,
-      this.#signal,
-    )
+    const { outcome, problem } = await watchNewVersion(this.#target(node), before, watchMs, signal)
     if (problem === undefined) return outcome
     const sentence = hosts.length > 1 ? `${problem}. ${await this.#reject(node)}` : problem
     return { ...outcome, state: 'failed', sentence }
@@ -162,8 +197,33 @@ export class DeployRun {
   async #addReturnedHosts(): Promise<void> {
     const { record, planAgain } = this.#deps
     this.#plan = await planAgain().catch(() => this.#plan)
-    const begun = record.state.hosts.map(({ node }) => node)
+    const begun = [...record.state.hosts.map(({ node }) => node), ...this.#dropped]
     record.update({ unchanged: this.#plan.hosts.filter(node => !begun.includes(node)) })
+  }
+
+  /** @returns the hosts that have missed the deploy */
+  async #keepOldVersionsOut(end: DeployEnd): Promise<MissedHost[]> {
+    const { lost, lostScaled, scaledHosts } = this.#plan
+    const begun = this.#deps.record.state.hosts.map(({ node }) => node)
+    const tookPart = scaledHosts.filter(node => begun.includes(node))
+    const isOutdated = end === 'done' && (await this.#tell(tookPart, 'complete'))
+    const missed: MissedHost[] = [...new Set([...lostScaled, ...this.#dropped])]
+      .filter(node => !begun.includes(node))
+      .map(node => ({ node, isDrained: false, isOutdated }))
+    for (const host of lost.filter(({ node }) => !begun.includes(node)))
+      missed.push(await this.#keepOut(host, end))
+    return missed
+  }
+
+  /** One host is enough, because its tag tells the ring. @returns true if a host has answered */
+  async #tell(hosts: readonly string[], step: 'begun' | 'complete'): Promise<boolean> {
+    const { socket, record, agentStop } = this.#deps
+    const request = { service: record.state.service, deploy: this.#number, step }
+    const told = hosts.map(node =>
+      apiRequest(socket, 'POST /v1/deploy-step', { ...request, node }, branchOf(agentStop)),
+    )
+    const results = await Promise.allSettled(told)
+    return results.some(({ status }) => status === 'fulfilled')
   }
 
   /** Drains a host that has missed the deploy. When it comes back with its old version, it gets no requests. */
@@ -202,4 +262,9 @@ export class DeployRun {
     const { socket, clock, record } = this.#deps
     return { socket, clock, service: record.state.service, node }
   }
+}
+
+/** One host proves the new version. It cannot do that if it is drained, or runs no replica. */
+function canProve({ why }: RolloutOutcome): boolean {
+  return why.code !== 'rollout-drained' && why.code !== 'rollout-no-replica'
 }

@@ -26,6 +26,9 @@ const LOG_AFTER_MS = 1_000
 const LOG_INTERVAL_MS = 10_000
 /** The pause between two questions whether a service may stop. */
 const TURN_POLL_MS = 500
+/** Maximum wait until all balancers use the new instance of a replica, and the first pause between two questions. */
+const SUCCESSOR_MS = 10_000
+const SUCCESSOR_POLL_MS = 50
 /** After this many lost answers, the next balancer decides. */
 const TURN_TRIES_MAX = 3
 
@@ -72,9 +75,13 @@ export class LeavingServices implements Drainer {
    * have too few. The balancer whose name comes first decides, so that two servers cannot both get
    * their turn from different balancers. Never rejects.
    */
-  async waitForTurn({ name, instance, endpoint }: ServiceStatus, signal: AbortSignal): Promise<void> {
+  async waitForTurn(
+    { name, instance, endpoint, spec }: ServiceStatus,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { serf, peers, clock, log, journal } = this.#deps
     if (endpoint === undefined || instance === undefined) return
+    if (spec.scale !== undefined) await this.#untilSuccessorServes({ name, instance }, signal)
     const { pool, port } = endpoint
     const request = { phase: 'turn', pool, port, ip: instance.ip ?? serf.local().ip } as const
     let unanswered = 0
@@ -147,6 +154,37 @@ export class LeavingServices implements Drainer {
     } finally {
       this.warnings.delete(name)
       course.waitsFor = undefined
+    }
+  }
+
+  /** A balancer probes a new server before it uses it. Until then the ring needs the old replica. */
+  async #untilSuccessorServes(
+    { name, instance }: Pick<ServiceStatus, 'name' | 'instance'>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { serf, peers, clock, supervisor } = this.#deps
+    const untilMs = clock.nowMs() + SUCCESSOR_MS
+    for (
+      let pauseMs = SUCCESSOR_POLL_MS;
+      !signal.aborted && clock.nowMs() < untilMs;
+      pauseMs = Math.min(TURN_POLL_MS, 2 * pauseMs)
+    ) {
+      const next = supervisor
+        .services()
+        .find(
+          status => status.name === name && !status.difference && status.instance?.id !== instance?.id,
+        )
+      if (next?.endpoint === undefined || next.state !== 'ready' || balancersIn(serf).length === 0)
+        return
+      await sleep(clock, pauseMs, signal).catch(() => undefined)
+      const { pool, port } = next.endpoint
+      const request = { phase: 'in', pool, port, ip: next.instance?.ip ?? serf.local().ip } as const
+      const answers = await peers
+        .askBalancers(POOL_CALL, request)
+        .catch(() => new Map<string, PoolAnswer>())
+      const isKnown = ({ hasPool, isInTraffic, isDrained }: PoolAnswer) =>
+        !hasPool || isInTraffic || isDrained
+      if (answers.size >= balancersIn(serf).length && [...answers.values()].every(isKnown)) return
     }
   }
 

@@ -51,6 +51,13 @@ export type Rollout =
     }
   /** The outdated instance still runs, because the image of the next one cannot be pulled. */
   | { readonly code: 'rollout-no-image'; readonly problem: string }
+  /** The service has `scale`. `no-replica`: this host runs none, and need not. `placing`: the ring has too few. */
+  | { readonly code: 'rollout-no-replica' | 'rollout-placing' }
+  /** The new settings are in force, but the host has missed a deploy. */
+  | { readonly code: 'rollout-outdated'; readonly service: string }
+  /** This host gets the image for the replicas that it may start later. */
+  | { readonly code: 'rollout-pulling' }
+  | { readonly code: 'rollout-pull-failed'; readonly problem: string }
   /** An operator has drained the server before. */
   | { readonly code: 'rollout-drained'; readonly member: string }
   /** The pool is undefined if nothing sends requests to the service. */

@@ -26,6 +26,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   unchecked: 'alive, waits for its first good check',
   unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
   'held-out': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
+  outdated: 'its host has missed a deploy; muster restart there admits it again',
   draining: 'its own agent drains it',
   drained: ({ by, since, note, undo, heldBack }) =>
     say`drained by ${by}${ifKnown` since ${utc(since)}`}${ifKnown`: ${note}`}${ifKnown`; to undo: muster drain --undo ${undo}`}${ifKnown`; still in traffic, because pool ${heldBack} has no other live server`}`,
@@ -106,6 +107,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
 
   'rollout-waits': 'waiting until the old instance may stop',
   'rollout-no-image': ({ problem }) => say`the old instance keeps running: ${problem}`,
+  'rollout-no-replica': 'no replica runs on this host now; the next one starts with the new version',
+  'rollout-placing': 'waiting until the hosts have started the missing replicas',
+  'rollout-outdated': ({ service }) =>
+    say`in force, but this host has missed a deploy. When it has the new version, run: muster restart ${service}`,
+  'rollout-pulling': 'getting the image',
+  'rollout-pull-failed': ({ problem }) => say`this host cannot get the image: ${problem}`,
   'rollout-draining': ({ atMostMs, open }) =>
     say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'open request')} of the old instance`,
   'rollout-long-requests': ({ atMostMs, open }) =>

@@ -115,7 +115,8 @@ export class ServicePlacement {
       start(1, { code: 'rebalance' })
     }
     // A host that has lost its disk does not know that it comes and goes.
-    const vetoesMove = receiver !== undefined && view.liveness.comesAndGoes(receiver, pass)
+    const vetoesMove =
+      share.vetoesMove || (receiver !== undefined && view.liveness.comesAndGoes(receiver, pass))
     return { ...next, marked: this.#surplus.marked, vetoesMove }
   }
 
@@ -130,7 +131,7 @@ export class ServicePlacement {
   }
 
   #shareOf(own: OwnService, replicas: SortedReplicas, situation: Situation, startsMax: number): Share {
-    const { min, max, pool, isEmptied, isOutdated, deploy } = own
+    const { min, max, pool, isEmptied, isOutdated, deploy, took = 0 } = own
     const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
     const obstacle = this.#obstacleOf(own, replicas, situation.pass, startsMax)
     return emptyShare({
@@ -146,6 +147,8 @@ export class ServicePlacement {
       isEmptied,
       isOutdated,
       deploy,
+      took,
+      vetoesMove: own.isDeploying === true,
       isSettling: situation.isSettling,
       isUnstable: situation.isUnstable || replicas.isOnProbation,
     })

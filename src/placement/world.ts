@@ -9,9 +9,18 @@ export const DOWN_AFTER_MS = 600_000
 
 /**
  * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
- * and already carries twice its usual load.
+ * and already carries twice its usual load. `rejected`: a deploy has taken this host's replicas out of traffic.
+ * `bad-version`: that has happened on another host, and a new replica could have the same version.
  */
-export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail', 'hosts-missing'] as const
+export const OBSTACLES = [
+  'full',
+  'no-memory',
+  'no-image',
+  'starts-fail',
+  'hosts-missing',
+  'rejected',
+  'bad-version',
+] as const
 export type Obstacle = (typeof OBSTACLES)[number]
 
 /** What a host tells the ring about one of its services. `cluster/tags/scale.ts` writes it into a tag. */
@@ -41,11 +50,13 @@ export interface Share {
   readonly isOutdated: boolean
   /** The number of the last complete deploy that the host has heard of. 0: none. */
   readonly deploy: number
+  /** The number of the host's own version, if that is above `deploy`. Else 0. */
+  readonly took: number
   /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
   readonly isSettling: boolean
   /** The host has often been away lately, or its starts have failed. It is last in line. */
   readonly isUnstable: boolean
-  /** The next move would go to a host that this host has seen come and go. */
+  /** No replica may move: a deploy is not complete, or the receiver has been seen to come and go. */
   readonly vetoesMove: boolean
 }
 
@@ -65,6 +76,7 @@ export function emptyShare(fields: Partial<Share> = {}): Share {
     isEmptied: false,
     isOutdated: false,
     deploy: 0,
+    took: 0,
     isSettling: false,
     isUnstable: false,
     vetoesMove: false,
@@ -108,6 +120,10 @@ export interface OwnService
   readonly name: string
   /** How many more replicas the host can start now. */
   readonly room: number
+  /** As in `Share`. Default 0. */
+  readonly took?: number
+  /** A deploy has begun, and is not complete. A move could put an unproved version in place of a good one. */
+  readonly isDeploying?: boolean
   /** The number from `muster scale`. It beats the limits and the traffic. */
   readonly override: number | undefined
   /** A start that takes longer is no longer counted on. */

@@ -21,6 +21,7 @@ const at: DecisionContext = {
   othersServing: 1,
   stayingServing: 1,
   announcedServing: 0,
+  currentServing: 1,
   unreadList: undefined,
   hasSuccessor: false,
   pauseUntilMs: undefined,
@@ -176,4 +177,11 @@ test('a server of a failed member that HAProxy does not check is taken out after
   expect(stateOf({ ...unchecked, liveness: 'alive', failedProbes: 9 }), 'its member is alive').toBe(
     'ready',
   )
+})
+
+test('an outdated server gets traffic only if no server with the new version does', () => {
+  const outdated = { wanted: { ...wanted, isOutdated: true } }
+  expect(decisionOn(outdated)).toEqual({ targetState: 'drain', reason: { code: 'outdated' } })
+  expect(stateOf(outdated, { liveness: 'failed' })).toBe('drain')
+  expect(stateOf(outdated, { currentServing: 0 })).toBe('ready')
 })

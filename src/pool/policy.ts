@@ -17,6 +17,8 @@ export interface DecisionContext {
   readonly stayingServing: number
   /** Number of servers in the pool that take traffic, and that a provider announces now. */
   readonly announcedServing: number
+  /** Number of servers in the pool that take traffic, and are neither outdated nor draining. */
+  readonly currentServing: number
   /** A list of the pool that has not been read yet. */
   readonly unreadList: string | undefined
   /** The member has another server in the pool, which will take traffic soon. */
@@ -46,9 +48,17 @@ export const FAILED_PROBES_MAX = 2 // the default of `check.fall`
 
 /**
  * Decides about one server. If its member has failed, it stays in traffic while its checks pass
- * without a break. It is removed only if another member has its address.
+ * without a break. It is removed only if another member has its address. An outdated server is the last resort.
  */
 export function decide(server: Readonly<Server>, context: DecisionContext): Decision {
+  const decision = decideByLiveness(server, context)
+  const isKeptOut = server.wanted.isOutdated === true && context.currentServing > 0
+  return isKeptOut && decision.targetState === 'ready'
+    ? { ...decision, ...keep('drain', { code: 'outdated' }) }
+    : decision
+}
+
+function decideByLiveness(server: Readonly<Server>, context: DecisionContext): Decision {
   const { liveness } = server
   const isGone = server.wanted.agent === 'gone'
   if (liveness === 'alive' && !isGone) return decideAlive(server, context)

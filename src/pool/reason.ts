@@ -25,6 +25,8 @@ type Cause =
   | { readonly code: 'held-out'; readonly forMs: number }
   /** An operator has drained the server's host, which stops the server when another host has replaced it. */
   | { readonly code: 'emptied'; readonly by: string }
+  /** The server's host has missed a deploy, and servers with the new version take traffic. */
+  | { readonly code: 'outdated' }
   /** An operator has drained the server. */
   | {
       readonly code: 'drained'

@@ -143,6 +143,9 @@ export class ServerTable {
         isServing(server) && server.liveness !== 'unlisted' && server.wanted.state !== 'draining',
     )
     const announced = this.#count(server => isServing(server) && server.liveness === 'alive')
+    const current = this.#count(
+      server => isServing(server) && !server.wanted.isOutdated && server.wanted.state !== 'draining',
+    )
     const pausesLeftByPool = this.#pausesMax()
     const removed: Server[] = []
     let recheckAtMs = Number.POSITIVE_INFINITY
@@ -157,6 +160,7 @@ export class ServerTable {
         othersServing: (serving.get(pool) ?? 0) - (wasServing ? 1 : 0),
         stayingServing: staying.get(pool) ?? 0,
         announcedServing: announced.get(pool) ?? 0,
+        currentServing: current.get(pool) ?? 0,
         unreadList: this.lists.get(pool)?.unread,
         hasSuccessor: membersWithNewServers.has(poolMemberKey(server)),
         wasMemberKnown: !this.#neverClaimedKeys.has(server.key),

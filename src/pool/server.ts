@@ -60,6 +60,8 @@ export interface WantedServer {
    * process of a container, and its port refuses pings.
    */
   readonly agent?: 'answers' | 'silent' | 'gone' | undefined
+  /** The server's host has missed a deploy. The server gets traffic only as the last resort. */
+  readonly isOutdated?: boolean | undefined
   /** The server is a container that only its labels have put into the pool. */
   readonly isLabeled?: boolean | undefined
   /** Undefined for a server that was found in HAProxy, until a provider has it. */

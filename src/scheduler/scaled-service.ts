@@ -1,7 +1,7 @@
 import { type Clock, type Log, sumOf } from '../base/index.ts'
 import type { NodeTags, PeerQueries } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
-import type { BalancerView, OwnService, Peer, Share } from '../placement/index.ts'
+import type { BalancerView, OwnService, Peer, Replica, Share } from '../placement/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   replicaNumber,
@@ -105,7 +105,10 @@ export class ScaledService {
   observe({ peers, balancers, freeBytes, totalBytes, isLeaving, override }: SharedFacts): OwnService {
     const { clock, serf, tags, drains } = this.#deps
     const { name, pool, scale } = this.template
-    for (const { shares } of peers) this.deploys.hear(shares.get(name)?.deploy ?? 0, clock.wallMs())
+    this.deploys.hear(
+      peers.flatMap(({ shares }) => shares.get(name) ?? []),
+      clock.wallMs(),
+    )
     const instances = this.instances()
     const isRejected = (status: ServiceStatus) => status.state === 'ready' && tags.isDraining(status)
     // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
@@ -117,6 +120,7 @@ export class ScaledService {
       balancers.every(view => view.isDown(`${serf.local().name}:${endpoint?.port}`))
     const replicas = this.#states.of(counted, isDown)
     this.#noteFailure(instances)
+    const rejection = instances.some(isRejected) ? 'rejected' : this.#rejectionAmong(peers, replicas)
     const room = roomFor(this.template, {
       replicas: new Set(instances.map(status => status.name)).size,
       listedMax: tags.replicasMax(),
@@ -133,11 +137,9 @@ export class ScaledService {
       override,
       startMsMax: this.startMsMax,
       replicas,
-      // A new replica would have the version that was rejected.
-      ...(instances.some(isRejected) ? { room: 0, obstacle: 'starts-fail' } : room),
+      ...(rejection === undefined ? room : { room: 0, obstacle: rejection }),
       isEmptied: isLeaving || this.isRemoved || this.#isDrained(peers),
-      isOutdated: this.deploys.isOutdated,
-      deploy: this.deploys.complete,
+      ...this.deploys.forPlacement(),
     }
   }
 
@@ -148,6 +150,16 @@ export class ScaledService {
   stop(): void {
     this.#states.stop()
     this.#image.stop()
+  }
+
+  /** A new replica could have the version that a deploy has rejected. It is better only than none. */
+  #rejectionAmong(peers: readonly Peer[], own: readonly Replica[]): 'bad-version' | undefined {
+    const others = peers.flatMap(({ status, shares }) =>
+      status === 'alive' ? (shares.get(this.name) ?? []) : [],
+    )
+    const isRejected = others.some(({ obstacle, isOutdated }) => obstacle === 'rejected' && !isOutdated)
+    const isServed = sumOf(others, 'serving') > 0 || own.some(({ state }) => state === 'serving')
+    return isRejected && isServed ? 'bad-version' : undefined
   }
 
   /** If all other hosts are gone or drained, a drain does not keep the service down. With `--force` it does. */

@@ -166,19 +166,30 @@ export class Scheduler {
 
   /** Notes that this host has got the version of a deploy. */
   tookDeploy(service: string, deploy: number): void {
-    this.#services.get(service)?.deploys.take(deploy)
+    this.#services.get(service)?.deploys.take(deploy, this.#deps.clock.wallMs())
     this.wake()
   }
 
   /** Notes that a deploy is complete, and tells the ring. Hosts that did not take it are outdated from now on. */
   finishedDeploy(service: string, deploy: number): void {
-    this.#services.get(service)?.deploys.hear(deploy, this.#deps.clock.wallMs())
+    this.#services.get(service)?.deploys.finish(deploy, this.#deps.clock.wallMs())
     this.wake()
   }
 
-  /** Lets a host that has missed a deploy start replicas again. */
-  admit(service: string): void {
-    this.tookDeploy(service, 0)
+  /** Returns the number for `tookDeploy` if only this host restarts. It ends the state of an outdated host. */
+  presentDeploy(service: string): number {
+    return this.#services.get(service)?.deploys.present(this.#deps.clock.wallMs()) ?? 0
+  }
+
+  /** While one host says true, no replica moves. The next complete deploy ends that, too. */
+  setDeploying(service: string, isDeploying: boolean): void {
+    const deploys = this.#services.get(service)?.deploys
+    if (deploys !== undefined) deploys.isDeploying = isDeploying
+    this.wake()
+  }
+
+  shareOf(service: string): Share | undefined {
+    return this.#shares.get(service)
   }
 
   /**

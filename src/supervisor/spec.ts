@@ -204,10 +204,13 @@ export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [str
 }
 
 /** True if this instance can start before the one that it replaces stops. */
-export function startsFirst({ image, port, hasAutoPort, ports = [], ownsData }: ServiceSpec): boolean {
+export function startsFirst(spec: ServiceSpec): boolean {
+  const { image, port, hasAutoPort, ports = [], ownsData, scale } = spec
   if (ownsData === true || ports.some(({ outside }) => outside !== undefined)) return false
-  // A process without `port` can still listen on one. A container has its own network.
-  return hasAutoPort === true || (image !== undefined && port === undefined)
+  // A process without `port` can still listen on one. A container has its own network, and workers
+  // with `scale` run side by side anyway.
+  const hasNoPort = image !== undefined || (scale !== undefined && scale.max_per_host !== 1)
+  return hasAutoPort === true || (hasNoPort && port === undefined)
 }
 
 /** True if only the weight, the stop settings, `scale` or `release` differ. Such a change needs no restart. */

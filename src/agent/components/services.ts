@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { type ReportedDeploys, startDeploys } from '../../deploy/index.ts'
 import { drainCommands, OperatorDrains } from '../../drain/index.ts'
 import type { ContainerWatcher } from '../../providers/index.ts'
+import type { Scheduler } from '../../scheduler/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
@@ -17,16 +18,26 @@ export function manageServices(
   {
     balancing,
     containers,
-  }: { balancing: Balancing | undefined; containers: ContainerWatcher | undefined },
+    scheduler,
+  }: {
+    balancing: Balancing | undefined
+    containers: ContainerWatcher | undefined
+    scheduler: Scheduler
+  },
 ): HostServices {
   const { config, clock, supervisor, components } = node
-  const services = new HostServices(node)
+  const services = new HostServices({ ...node, scheduler })
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
-      'POST /v1/restart': ({ service, user }) => {
-        services.restart(service, user)
-        return { restart: 'begun' }
+      'POST /v1/restart': ({ service, user, deploy }) => {
+        services.restart(service, user, deploy)
+        return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
+      },
+      'POST /v1/deploy-step': ({ service, deploy, step }) => {
+        if (step === 'begun') scheduler.setDeploying(service, true)
+        else scheduler.finishedDeploy(service, deploy)
+        return { step: 'noted' }
       },
       'POST /v1/reject': async ({ service, user }) => {
         await services.reject(service, user)

@@ -5,6 +5,7 @@ import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import {
   type Drainer,
+  replicaNumber,
   type ServiceSpec,
   type ServiceStatus,
   startsFirst,
@@ -21,7 +22,14 @@ import {
   untilStarted,
 } from '../../cluster/index.ts'
 import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
-import { envFileChanges, rolloutOf, withCurrentEnvFiles } from '../../deploy/index.ts'
+import {
+  envFileChanges,
+  rolloutOf,
+  ScaledRestarts,
+  trafficOfAll,
+  withCurrentEnvFiles,
+} from '../../deploy/index.ts'
+import type { Scheduler } from '../../scheduler/index.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {
@@ -98,6 +106,7 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly supervisor: Supervisor
   readonly tags: NodeTags
   readonly journal: Journal
+  readonly scheduler: Scheduler
 }
 
 /** The maximum time that a service waits for its turn to stop. It is less than systemd's limit. */
@@ -112,12 +121,14 @@ export function turnMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
 export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
+  readonly #scaledRestarts: ScaledRestarts
   /** Defined as soon as the agent begins to stop. */
   #drainsEndAtMs: number | undefined
 
   constructor(deps: HostServicesDeps) {
     this.#deps = deps
     this.#leavingServices = new LeavingServices({ ...deps, drainsEndAtMs: () => this.#drainsEndAtMs })
+    this.#scaledRestarts = new ScaledRestarts(deps)
   }
 
   warnings(): Warning[] {
@@ -142,11 +153,15 @@ export class HostServices {
     const changes = supervisor.preview('configuration', next)
     const textOf = ({ name, change }: (typeof changes)[number]) => {
       const spec = next.find(wanted => wanted.name === name)
-      if (spec === undefined) return `${name}: drained and stopped`
-      if (change === 'new') return `${name}: new`
       const before = supervisor.wanted('configuration').find(running => running.name === name)
+      const isIdle = before?.scale !== undefined && supervisor.replicasOf(name).length === 0
+      if (spec === undefined) return `${name}: ${removalText(name, before, next, isIdle)}`
+      if (change === 'new')
+        return `${name}: new${spec.scale ? '; this host takes its share of the replicas' : ''}`
       const files = before === undefined ? [] : envFileChanges(before, spec)
       const cause = files.join(' and ') || 'its configuration has changed'
+      if (isIdle && spec.scale)
+        return `${name}: no replica runs here; the next one is different, because ${cause}`
       return `${name}: replaced, because ${cause} (${replacementText(spec)})`
     }
     const newInstances = changes.filter(({ change }) => change !== 'gone').map(({ name }) => name)
@@ -169,6 +184,11 @@ export class HostServices {
     this.assertApplicable(next, ownTags)
     this.#deps.tags.configure(next)
     this.#forgetDrains()
+    const changes = this.#deps.supervisor.preview('configuration', next)
+    this.#scaledRestarts.configure(
+      next,
+      changes.map(({ name }) => name),
+    )
     this.#setServices(next)
   }
 
@@ -197,20 +217,30 @@ export class HostServices {
 
   /**
    * Reads the service's `env_file` again, and begins to replace the running instance. A second call while
-   * the service waits for its turn replaces it at once. @throws NotFoundError, RefusedError
+   * the service waits for its turn replaces it at once. With `scale`, it also admits an outdated host again.
+   * @param deploy the number of the deploy that asks. @throws NotFoundError, RefusedError
    */
-  restart(service: string, user = 'operator'): void {
+  restart(service: string, user = 'operator', deploy?: number): void {
     const names = this.#namesOf(service)
     const { supervisor, journal } = this.#deps
     const wanted = supervisor.wanted('configuration')
-    const first = wanted.find(({ name }) => names.includes(name))
+    const isChosen = ({ name }: ServiceSpec) => name === service || names.includes(name)
+    const first = wanted.find(isChosen)
     if (first?.env_file !== undefined) {
       const { envFiles = [] } = withCurrentEnvFiles(first)
-      this.#setServices(wanted.map(spec => (names.includes(spec.name) ? { ...spec, envFiles } : spec)))
+      this.#setServices(wanted.map(spec => (isChosen(spec) ? { ...spec, envFiles } : spec)))
     }
     journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
     this.#forgetDrains()
     for (const name of names) supervisor.restart(name) // they are replaced one after the other
+    const template = this.#templateOf(service)
+    if (template !== undefined) this.#scaledRestarts.restart(template, deploy)
+  }
+
+  /** True if a restart leaves the ring with one replica less for a moment. */
+  stopsFirst(service: string): boolean {
+    const template = this.#templateOf(service)
+    return template !== undefined && !startsFirst(template) && this.#instancesOf(service).length > 0
   }
 
   /**
@@ -241,6 +271,8 @@ export class HostServices {
   /** Tells how far the last change of a service is. @throws NotFoundError */
   async rollout(service: string): Promise<RolloutReport> {
     const { serf, peers, clock } = this.#deps
+    const ofHost = this.#templateOf(service) && this.#scaledRestarts.rollout(service)
+    if (ofHost !== undefined) return ofHost
     const all = this.#instancesOf(service)
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)
@@ -254,13 +286,24 @@ export class HostServices {
         course: this.#leavingServices.courses.get(name),
       })
     }
-    const [first = service, ...others] = this.#namesOf(service)
-    // The last one is replaced last, and no balancer is asked before that.
-    for (const name of others.reverse()) {
-      const report = await reportOf(name)
-      if (report.state !== 'done') return { ...report, service }
-    }
-    return await reportOf(first)
+    // A failure comes first, because the other replicas wait for it. No balancer is asked while one is not ready.
+    const rankOf = (name: string) =>
+      Math.max(...all.filter(status => status.name === name).map(urgencyOf))
+    const [first = service, ...others] = this.#namesOf(service).sort((a, b) => rankOf(b) - rankOf(a))
+    const reports: [RolloutReport, ...RolloutReport[]] = [await reportOf(first)]
+    for (const name of others) if (reports.every(isDone)) reports.push(await reportOf(name))
+    const traffic = reports.every(isDone)
+      ? trafficOfAll(reports.flatMap(report => report.traffic ?? []))
+      : undefined
+    const shown =
+      reports.find(report => !isDone(report)) ?? reports.find(report => report.traffic) ?? reports[0]
+    return { ...shown, service, traffic }
+  }
+
+  #templateOf(service: string): ServiceSpec | undefined {
+    return this.#deps.supervisor
+      .wanted('configuration')
+      .find(({ name, scale }) => name === service && scale !== undefined)
   }
 
   /** Returns the names of a service's instances: `web`, `web-2` …  @throws NotFoundError */
@@ -271,8 +314,9 @@ export class HostServices {
   #instancesOf(service: string): ServiceStatus[] {
     const all = this.#deps.supervisor.services().filter(({ owner }) => owner === 'configuration')
     const instances = all.filter(({ name, spec }) => name === service || spec.replicaOf === service)
-    if (instances.length > 0) return instances
-    const names = [...new Set(all.map(({ name }) => name))].join(', ') || 'none'
+    if (instances.length > 0 || this.#templateOf(service) !== undefined) return instances
+    const known = [...this.#deps.supervisor.wanted('configuration'), ...all]
+    const names = [...new Set(known.map(({ name }) => name))].join(', ') || 'none'
     const host = this.#deps.serf.local().name
     throw new NotFoundError(`${host} has no service ${service}; its services: ${names}`)
   }
@@ -306,6 +350,33 @@ export class HostServices {
     const draining = drain ? { drainer: this.#leavingServices, turnMs } : {}
     await stopOrKill(this.#deps.supervisor, { owner: 'configuration' }, forceStop, draining)
   }
+}
+
+function isDone({ state }: RolloutReport): boolean {
+  return state === 'done'
+}
+
+/** Returns a higher number for an instance that tells more about a rollout. */
+function urgencyOf({ difference, failure, successorProblem, state }: ServiceStatus): number {
+  if (successorProblem !== undefined || (difference === undefined && failure !== undefined)) return 3
+  if (state !== 'ready') return 2
+  return difference === undefined ? 0 : 1
+}
+
+/** @param isIdle true if the service has `scale`, and no replica on this host */
+function removalText(
+  name: string,
+  before: ServiceSpec | undefined,
+  next: readonly ServiceSpec[],
+  isIdle: boolean,
+): string {
+  if (isIdle) return 'removed; no replica runs here'
+  if (before?.scale !== undefined)
+    return 'drained and stopped, after other hosts have replaced its replicas'
+  const isAdopted = next.some(
+    spec => spec.scale !== undefined && replicaNumber(spec.name, name) !== undefined,
+  )
+  return isAdopted ? 'becomes one of the replicas that the hosts share' : 'drained and stopped'
 }
 
 function replacementText(next: ServiceSpec): string {

@@ -40,7 +40,14 @@ export const ReleaseReport = z
   .describe("A run of a service's command `release`, for example a migration before a deploy.")
 export type ReleaseReport = Infer<typeof ReleaseReport>
 
-export const RestartBegun = z.object({ restart: z.literal('begun') })
+export const RestartBegun = z.object({
+  restart: z.literal('begun'),
+  stopsFirst: boolean
+    .optional()
+    .describe('The service has `scale`, but its replica must stop before the new one can start.'),
+})
+
+export const StepNoted = z.object({ step: z.literal('noted') })
 
 export const RejectBegun = z.object({ drain: z.literal('begun') })
 
@@ -67,6 +74,9 @@ export const MissedHost = z
     node: text,
     isDrained: boolean.describe('The deploy has drained it, so that its old version gets no requests.'),
     problem: text.optional().describe('Why it could not be drained.'),
+    isOutdated: boolean
+      .optional()
+      .describe('Only with `scale`. True: the ring keeps its old version out without a drain.'),
   })
   .describe('A host that was dead during a deploy.')
 export type MissedHost = Infer<typeof MissedHost>
@@ -89,6 +99,8 @@ export const DeployEvent = z
     ...releaseEvents,
     z.object({ code: z.literal('hosts-begun'), hosts: texts }),
     z.object({ code: z.literal('host-progress'), node: text, sentence: text }),
+    z.object({ code: z.literal('host-stops-first'), node: text }),
+    z.object({ code: z.literal('host-lost'), node: text }),
     z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
     z.object({ code: z.literal('host-ended'), host: HostOutcome }),
   ])
@@ -108,6 +120,7 @@ export const DeployReport = z
     user: text,
     since: isoTime,
     pools: texts,
+    isScaled: boolean.optional().describe('The service has `scale` on a host.'),
     hasRelease: boolean.describe('The service has a command `release`.'),
     releaseHost: text.optional().describe('Runs that command. Absent: it is left out.'),
     release: z

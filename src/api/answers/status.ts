@@ -90,6 +90,10 @@ export const AgentStatus = z.object({
     .object({ alive: integer, leaving: integer, left: integer, failed: integer })
     .describe("Number of members of the ring in each of Serf's states."),
   services: z.array(ServiceReport),
+  templates: z
+    .array(ServiceReport.pick({ name: true, pool: true, hasRelease: true }))
+    .optional()
+    .describe('The services of this host that have `scale`, also if it runs none of their replicas.'),
   balancer: BalancerReport.optional().describe('Only on balancers.'),
   warnings: texts.optional(),
   findings: z

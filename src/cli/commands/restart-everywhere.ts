@@ -51,6 +51,8 @@ export async function restartEverywhere(
     for (const line of unfinishedLines(deploy, begun.node)) printMessage(line)
   else if (hasEndedAtRelease(deploy)) printMessage('nothing was replaced')
   else await printEnd(socket, deploy, signal.aborted)
+  if (deploy?.isScaled === true && deploy.end !== undefined && deploy.end !== 'done')
+    printMessage(`until a deploy of ${name} is complete, no replica moves to even out the hosts`)
 }
 
 /**
@@ -137,10 +139,14 @@ async function printEnd(socket: string, deploy: DeployReport, isInterrupted: boo
     )
   if (unchanged.length > 0)
     printMessage(`not restarted, so the old version still runs there: ${joinNames(unchanged)}`)
+  if (end === 'done' && deploy.hosts.every(({ why }) => why.code === 'rollout-no-replica'))
+    printMessage(
+      `no replica of ${printable(service)} runs, so the new version was not tried. The next replica starts with it`,
+    )
   if (end === 'failed') {
     await warnIfPoolIsEmpty(socket, deploy.pools)
     printMessage(
-      'warning: if the service crashes on a host, it starts from the files there, which may be the new version',
+      'warning: if the service crashes on a host, or gets another replica, it starts from the files there, which may be the new version',
     )
     printMessage(
       `to go back: put the old version in place on all hosts, then muster restart ${printable(service)} --everywhere${deploy.hasRelease ? ' --no-release' : ''}`,

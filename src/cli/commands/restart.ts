@@ -4,7 +4,7 @@ import { waitForRollout } from '../../deploy/client.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { userName } from '../options/user-name.ts'
-import { outcomeText } from '../output/deploy-text.ts'
+import { outcomeText, stopsFirstText } from '../output/deploy-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, printJson, printMessage, report } from '../output/output.ts'
 import { printable } from '../output/table.ts'
@@ -74,9 +74,11 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     !(await releaseAndReport({ ...host, socket, service }, interruptSignal()))
   )
     return
-  const { services } = await apiRequest(socket, 'GET /v1/status', host).catch(() => ({ services: [] }))
-  const instances = services.filter(({ name }) => name === service)
-  await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userName() })
+  const status = await apiRequest(socket, 'GET /v1/status', host).catch(() => undefined)
+  const { services = [], templates = [] } = status ?? {}
+  const instances = [...services, ...templates].filter(({ name }) => name === service)
+  const begun = await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userName() })
+  if (begun.stopsFirst === true) printMessage(stopsFirstText(options.on ?? service))
   if (options.release === undefined && instances.some(({ hasRelease }) => hasRelease))
     printReleaseLeftOut(service)
   if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })

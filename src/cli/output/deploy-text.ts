@@ -57,6 +57,10 @@ export function eventLines(event: DeployEvent, { service, releaseHost }: DeployR
       return []
     case 'host-progress':
       return [printable(`${event.node}: ${event.sentence}`)]
+    case 'host-stops-first':
+      return [stopsFirstText(event.node)]
+    case 'host-lost':
+      return [`${printable(event.node)}: the host is lost; the deploy goes on without it`]
     case 'host-watched':
       return [`${printable(event.node)}: ready; watching it for ${event.forMs / 1_000} s`]
     case 'host-ended':
@@ -64,6 +68,11 @@ export function eventLines(event: DeployEvent, { service, releaseHost }: DeployR
     default:
       return releaseLines(event, service, releaseHost)
   }
+}
+
+/** @param name the service, or its host if the command is about other hosts */
+export function stopsFirstText(name: string): string {
+  return `${printable(name)}: two replicas cannot run here side by side, so the old one stops first, and one is missing meanwhile. To avoid that, use no fixed port`
 }
 
 /** Says that a command has started nothing. @param node runs the deploy */
@@ -108,7 +117,12 @@ export function unfinishedLines(deploy: DeployReport, node: string): string[] {
 }
 
 /** Says what to do with a host that was dead during a deploy. */
-export function missedText({ node, isDrained, problem }: MissedHost, service: string): string {
+export function missedText(host: MissedHost, service: string): string {
+  const { node, isDrained, isOutdated, problem } = host
+  if (isOutdated === true)
+    return printable(
+      `${node} has missed the deploy. When it is back, it gets no requests and starts no replica while other hosts can serve. Put the new version in place there, and run: muster restart ${service} --on ${node}`,
+    )
   const state = `${node} does not answer, so it keeps its version`
   const advice = `When it is back, run there: muster restart ${service}`
   if (isDrained)

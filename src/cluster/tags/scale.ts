@@ -34,6 +34,7 @@ const NUMBERS = {
   marked: ['m', HOST_REPLICAS_MAX],
   room: ['f', HOST_REPLICAS_MAX],
   deploy: ['d', 2 ** 32],
+  took: ['t', 2 ** 32],
 } as const
 const FLAGS = {
   isEmptied: 'E',

@@ -60,7 +60,7 @@ export class GossipProvider implements Provider {
     if (others.some(({ status }) => status === 'alive')) this.#joinedAtMs ??= clock.nowMs()
     this.#pings?.follow(others.filter(({ tags }) => mayHaveServers(tags)))
     const servers = this.#view
-      .serversOf(all)
+      .serversOf(all, clock.wallMs())
       .map(server => ({ ...server, agent: this.#pings?.agentOf(server.host) }))
     const members = new Map(all.map(member => [member.name, livenessOf(member)]))
     const { invalidTagCount } = this.#view

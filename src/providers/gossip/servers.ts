@@ -1,12 +1,14 @@
 import type { WantedServer } from '../../pool/index.ts'
-import type { Log } from '../../base/index.ts'
+import { groupBy, type Log } from '../../base/index.ts'
 import type { BalancerSettings } from '../../haproxy/index.ts'
+import { hasMissedDeploy, highestDeploy } from '../../placement/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import {
   type Endpoint,
   isHostLocal,
   readEndpoints,
   serverName,
+  sharesIn,
   usesPortOfPool,
 } from '../../cluster/index.ts'
 
@@ -29,6 +31,8 @@ export class ServerView {
   readonly #log: Log
   /** Maps a member's name to its servers, by `keyOf`. Includes withdrawn servers. */
   readonly #serversByMember = new Map<string, Map<string, WantedServer>>()
+  /** Has `member pool` for each host that has missed a deploy of a pool's service. */
+  #outdated = new Set<string>()
   readonly #logged = new Set<string>()
   #invalidTagCount = 0
 
@@ -51,7 +55,8 @@ export class ServerView {
    * Returns all servers that members announce or have withdrawn, with the state of their
    * members. The servers of a reaped member are returned once more, then forgotten.
    */
-  serversOf(members: readonly SerfMember[]): WantedServer[] {
+  serversOf(members: readonly SerfMember[], wallMs: number): WantedServer[] {
+    this.#findOutdated(members, wallMs)
     const names = new Set(members.map(member => member.name))
     const reaped = [...this.#serversByMember].filter(([name]) => !names.has(name))
     const reapedServers = reaped.flatMap(([, servers]) =>
@@ -59,6 +64,21 @@ export class ServerView {
     )
     for (const [name] of reaped) this.#serversByMember.delete(name)
     return [...reapedServers, ...members.flatMap(member => this.#serversOfMember(member))]
+  }
+
+  /** A host that comes back still has its old tags. So its servers are known as outdated before it knows that itself. */
+  #findOutdated(members: readonly SerfMember[], wallMs: number): void {
+    const all = members.flatMap(({ name, tags }) =>
+      [...sharesIn(tags)].map(([service, share]) => ({ service, share, key: `${name} ${share.pool}` })),
+    )
+    const outdated = [...groupBy(all, ({ service }) => service).values()].flatMap(hosts => {
+      const deploys = hosts.map(({ share }) => share.deploy)
+      const complete = highestDeploy(deploys, wallMs)
+      return hosts.filter(
+        ({ share, key }) => hasMissedDeploy(share, complete) ?? this.#outdated.has(key),
+      )
+    })
+    this.#outdated = new Set(outdated.map(({ key }) => key))
   }
 
   #serversOfMember(member: SerfMember): WantedServer[] {
@@ -99,6 +119,7 @@ export class ServerView {
       state: member.status === 'leaving' ? 'draining' : endpoint.state,
       liveness: livenessOf(member),
       ...(endpoint.isLabeled && { isLabeled: true }),
+      ...(this.#outdated.has(`${member.name} ${endpoint.pool}`) && { isOutdated: true }),
     }
   }
 

@@ -9,6 +9,7 @@ const SavedService = z.object({
   /** The number of the last deploy whose version this host has, and of the last complete one. */
   took: amount,
   complete: amount,
+  isDeploying: z.boolean().optional(),
   /** The memory of one replica. */
   bytes: amount.optional(),
 })
