@@ -1,6 +1,7 @@
 /** The tier of `muster prove scale`: machines that share the replicas of one service. */
 import { randomBytes } from 'node:crypto'
-import { rmSync } from 'node:fs'
+import { copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { HostEngines } from './host-engines.ts'
 import { Machines } from './machines.ts'
@@ -120,6 +121,25 @@ export class ScaleTier extends Tier {
   async thaw({ host }: Machine): Promise<void> {
     await this.machines.processes(host).thaw()
     for (const { child } of this.#started) child.kill('SIGCONT') // nsenter stops when its child stops
+  }
+
+  /** Runs a command of `muster` on a machine. @throws when it fails */
+  async askOn({ host, agent }: Machine, ...args: string[]): Promise<void> {
+    const command = this.spawn([this.node, this.program, ...args, '--socket', agent.socket], {}, host)
+    if ((await command.exited) !== 0)
+      throw new Error(`muster ${args.join(' ')} has failed: ${command.output.trim()}`)
+  }
+
+  /** Copies the logs of agents, engines and HAProxy to a directory that outlives the tier. @returns the directory */
+  keepLogs(): string {
+    const kept = mkdtempSync(join(tmpdir(), 'muster-prove-logs-'))
+    const logs = readdirSync(this.directory).filter(name => name.endsWith('.log'))
+    for (const name of logs) copyFileSync(join(this.directory, name), join(kept, name))
+    for (const { name, agent } of this.balancers) {
+      const log = join(agent.directory, 's/services/haproxy.log')
+      if (existsSync(log)) copyFileSync(log, join(kept, `${name}-haproxy.log`))
+    }
+    return kept
   }
 
   override executed(): string[] {

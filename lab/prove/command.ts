@@ -11,27 +11,39 @@ import {
 import { EXIT } from '../../src/cli/output/exit.ts'
 import { printMessage } from '../../src/cli/output/output.ts'
 import { KINDS } from '../load/kinds.ts'
-import { type ProveCommand, RATE_MAX, readProve, SCENARIOS, SOCKET_VARIABLE, WORDS } from './options.ts'
+import {
+  HOSTS_MAX,
+  type ProveCommand,
+  RATE_MAX,
+  readProve,
+  SCENARIOS,
+  SOCKET_VARIABLE,
+  TROUBLES,
+  WORDS,
+} from './options.ts'
 
 export const command: CommandSpec = {
   options: [
     option('--url <URL>', 'the site, http or https; a status from 200 to 399 is a good answer'),
     option(
       '--rate <N>',
-      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 300)`,
+      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 300, scale 20)`,
     ),
     option('--kinds <LIST>', `some of ${KINDS.join(',')} (default: close,keep-alive, scenarios all)`),
     option(
       '--duration <T>',
       'how long to send requests without COMMAND, or to run a scenario (default: 60s)',
     ),
-    option('--timeout <T>', 'a request without an answer in this time is lost (default: 15s)'),
+    option(
+      '--timeout <T>',
+      'a request without an answer in this time is lost (default: 15s, scale 30s)',
+    ),
     listOption(
       '--ledger <FILE|URL>',
       'ids that servers have executed: a file, or http://SERVER/.muster/ledger (library muster/ledger); without it, POSTs that ran twice are not found',
     ),
     option('--ws-path <PATH>', 'path for WebSockets (default: /ws)'),
-    option('--ws-life <T>', 'maximum life of a WebSocket (default: 10s)'),
+    option('--ws-life <T>', 'maximum life of a WebSocket (default: 10s, scale 2s)'),
     option('--server-header <H>', "response header with the server's name (default: x-backend-name)"),
     option('--echo', "a good answer must contain the request's id"),
     option('--insecure', 'accept any certificate'),
@@ -41,12 +53,19 @@ export const command: CommandSpec = {
       '--template <NAME>',
       "scenarios: HAProxy's template: slots (built in), or file (a file as users have it)",
     ),
+    option('--hosts <N>', `scale: the hosts that share the replicas, 2 to ${HOSTS_MAX} (default: 3)`),
+    option('--replicas <N>', 'scale: the number of replicas (default: one more than hosts)'),
+    option('--containers', 'scale: each host has a Docker engine, and runs containers; needs root'),
+    option('--hosts-balance', 'scale: each host is a balancer, too'),
+    option('--acts <LIST>', `scale: some of ${TROUBLES.join(',')} (default: all)`),
+    option('--quick', 'scale: only one power cut and one drain'),
   ],
-  choices: [...SCENARIOS, ...WORDS],
+  choices: [...SCENARIOS, 'scale', ...WORDS],
   notes: `muster prove --url URL [options] -- COMMAND …   send requests to a site while COMMAND runs
 muster prove --url URL --duration 60s           only send requests
 muster prove SCENARIO [options]                 start a tier on this machine, and disturb it:
                                                 ${SCENARIOS.join(', ')}
+muster prove scale [options]                    start hosts that share N replicas; cut their power, freeze, split, drain them
 muster prove mark NAME                          in COMMAND: start a new act, a row of the table
 muster prove kill-begins [SERVER]               in COMMAND: call it before you kill or freeze SERVER
 muster prove kill-ends [SERVER]                 in COMMAND: call it when SERVER is gone, or runs again
@@ -67,6 +86,7 @@ Exit status: 0 if COMMAND succeeded, no request was lost or doubled, and all unk
   examples: [
     'muster prove --url http://10.0.0.1/ --kinds close,keep-alive,post --ledger /srv/executed -- ./deploy.sh',
     'muster prove churn --duration 10m --rate 300 --seed 7',
+    'muster prove scale --hosts 2 --hosts-balance',
   ],
   connection: 'none',
   async run(typed, _args, parsed) {
@@ -86,6 +106,8 @@ async function runProve(proof: ProveCommand): Promise<number> {
   try {
     if (proof.kind === 'run')
       return await (await import('./run.ts')).runProof(proof, interrupted.signal)
+    if (proof.kind === 'scale')
+      return await (await import('./scale/run.ts')).runScale(proof, interrupted.signal)
     return await (await import('./scenario.ts')).runScenario(proof, interrupted.signal)
   } finally {
     for (const name of signals) process.off(name, onSignal)

@@ -8,7 +8,11 @@ import { toInteger } from '../../src/cli/options/to-integer.ts'
 export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
-/** Options of both forms. */
+/** What `muster prove scale` does to hosts. */
+export const TROUBLES = ['power-cut', 'freeze', 'split', 'drain', 'shutdown'] as const
+export type Trouble = (typeof TROUBLES)[number]
+
+/** Options of all forms. */
 interface LoadOptions {
   /** Requests per second of each kind. */
   readonly rate: number
@@ -44,17 +48,32 @@ export interface ScenarioOptions extends LoadOptions {
   readonly seed: number | undefined
 }
 
-/** The checked command line of `muster prove`, in one of its three forms. */
+/** Options of `muster prove scale`, which starts hosts of its own. */
+export interface ScaleOptions extends LoadOptions {
+  readonly hosts: number
+  readonly replicas: number
+  readonly containers: boolean
+  /** Each host is a balancer, too. */
+  readonly hostsBalance: boolean
+  readonly troubles: readonly Trouble[]
+  /** Only a power cut and a drain, instead of `troubles`. */
+  readonly isQuick: boolean
+}
+
+/** The checked command line of `muster prove`, in one of its forms. */
 export type ProveCommand =
   /** A message from COMMAND to the `muster prove` that runs it. */
   | { readonly kind: 'tell'; readonly words: readonly string[] }
   | ({ readonly kind: 'run' } & RunOptions)
   | ({ readonly kind: 'scenario' } & ScenarioOptions)
+  | ({ readonly kind: 'scale' } & ScaleOptions)
 
 /** The words that COMMAND can send, which are also arguments of `muster prove`. */
 export const WORDS = ['mark', 'kill-begins', 'kill-ends'] as const
 export const SOCKET_VARIABLE = 'PROVE_SOCKET'
 export const RATE_MAX = 5000
+export const HOSTS_MAX = 10
+const REPLICAS_MAX = 20
 const SEED_MAX = 2 ** 32 - 1
 
 type TextOption =
@@ -69,12 +88,18 @@ type TextOption =
   | 'tail'
   | 'seed'
   | 'template'
+  | 'hosts'
+  | 'replicas'
+  | 'acts'
 
 /** The options as they were typed. */
 export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, string>> {
   readonly ledger?: readonly string[]
   readonly echo?: boolean
   readonly insecure?: boolean
+  readonly containers?: boolean
+  readonly hostsBalance?: boolean
+  readonly quick?: boolean
 }
 
 /**
@@ -91,6 +116,12 @@ export function readProve(
   if (WORDS.some(word => word === first)) return tellOf([...args, ...(command ?? [])])
   if (more.length > 0)
     throw new UsageError(`unexpected ${more.join(' ')}; write the command after --${SEE}`)
+  if (first === 'scale') return scaleOf(typed, command)
+  const { hosts, replicas, acts, containers, hostsBalance, quick } = typed
+  refuse(
+    { hosts, replicas, acts, containers, 'hosts-balance': hostsBalance, quick },
+    'is only for the scenario scale',
+  )
   return first === undefined ? runOf(typed, command) : scenarioOf(first, typed, command)
 }
 
@@ -108,8 +139,7 @@ function runOf(typed: TypedOptions, command: readonly string[] | undefined): Pro
     throw new UsageError(
       `--url: ${url === undefined ? 'is missing' : `"${url}" is not http:// or https://`}${SEE}`,
     )
-  for (const flag of ['seed', 'template'] as const)
-    if (typed[flag] !== undefined) throw new UsageError(`--${flag} is only for scenarios${SEE}`)
+  refuse({ seed: typed.seed, template: typed.template }, 'is only for scenarios')
   if (command !== undefined && command.length === 0)
     throw new UsageError(`the command after -- is missing${SEE}`)
   if (command !== undefined && duration !== undefined)
@@ -136,21 +166,9 @@ function scenarioOf(
   command: readonly string[] | undefined,
 ): ProveCommand {
   const scenario = SCENARIOS.find(known => known === name)
-  if (scenario === undefined) throw new UsageError(`"${name}" is none of ${SCENARIOS.join(', ')}${SEE}`)
-  if (command !== undefined) throw new UsageError(`the scenario ${name} takes no COMMAND${SEE}`)
-  const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
-  const forSites = {
-    url,
-    'ws-path': wsPath,
-    'server-header': serverHeader,
-    echo,
-    insecure,
-    ledger,
-    tail,
-  }
-  for (const [flag, value] of Object.entries(forSites))
-    if (value !== undefined)
-      throw new UsageError(`--${flag} is only for your own site, not for ${name}${SEE}`)
+  if (scenario === undefined)
+    throw new UsageError(`"${name}" is none of ${SCENARIOS.join(', ')}, scale${SEE}`)
+  refuseOwnSite(name, typed, command)
   return {
     kind: 'scenario',
     scenario,
@@ -159,6 +177,46 @@ function scenarioOf(
     template: templateOf(typed.template, scenario),
     seed: toInteger('seed', typed.seed, 0, SEED_MAX),
   }
+}
+
+function scaleOf(typed: TypedOptions, command: readonly string[] | undefined): ProveCommand {
+  refuseOwnSite('scale', typed, command)
+  const { duration, seed, template, acts, quick } = typed
+  refuse({ duration, seed, template }, 'is not for the scenario scale')
+  const hosts = toInteger('hosts', typed.hosts, 2, HOSTS_MAX) ?? 3
+  if (quick === true && (acts !== undefined || hosts < 3))
+    throw new UsageError(`--quick needs at least 3 hosts, and takes no --acts${SEE}`)
+  // Requests on a frozen host wait for the thaw, and a drain waits for WebSockets.
+  const patient = { ...typed, timeout: typed.timeout ?? '30s', wsLife: typed.wsLife ?? '2s' }
+  return {
+    kind: 'scale',
+    ...shared(patient, 20, kindsOf(typed.kinds ?? KINDS.join(','))),
+    hosts,
+    replicas: toInteger('replicas', typed.replicas, hosts, REPLICAS_MAX) ?? hosts + 1,
+    containers: typed.containers === true,
+    hostsBalance: typed.hostsBalance === true,
+    troubles: acts?.split(',').map(word => toChoice('--acts', word, TROUBLES)) ?? TROUBLES,
+    isQuick: quick === true,
+  }
+}
+
+function refuseOwnSite(
+  name: string,
+  typed: TypedOptions,
+  command: readonly string[] | undefined,
+): void {
+  if (command !== undefined) throw new UsageError(`the scenario ${name} takes no COMMAND${SEE}`)
+  const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
+  refuse(
+    { url, 'ws-path': wsPath, 'server-header': serverHeader, echo, insecure, ledger, tail },
+    `is only for your own site, not for ${name}`,
+  )
+}
+
+/** @param given values by flag. All must be undefined */
+function refuse(given: Readonly<Record<string, unknown>>, why: string): void {
+  const flag = Object.keys(given).find(name => given[name] !== undefined)
+  if (flag !== undefined) throw new UsageError(`--${flag} ${why}${SEE}`)
 }
 
 function templateOf(text: string | undefined, scenario: ScenarioName): 'slots' | 'file' | undefined {

@@ -17,7 +17,9 @@ export interface ActResult {
    * Milliseconds until the act had taken effect. Undefined if it did not; `problem` says why.
    */
   readonly followedMs: number | undefined
-  readonly problem?: string
+  readonly problem?: string | undefined
+  /** The lowest number of servers in traffic, if it was watched. */
+  readonly lowest?: number
 }
 
 /** The results of a run. */
@@ -133,12 +135,16 @@ export function resultTable(stats: LoadStats, acts?: readonly ActResult[]): stri
     rowOf('total', 'all', stats),
   ]
   if (acts === undefined) return formatTable([HEAD, ...rows])
-  const followed = (name: string) => {
+  const hasLowest = acts.some(act => act.lowest !== undefined)
+  const cellsOf = (name: string) => {
     const act = acts.find(candidate => candidate.name === name)
-    return act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never')
+    const followed = act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never')
+    return hasLowest ? [followed, String(act?.lowest ?? '-')] : [followed]
   }
-  const withFollowed = rows.map(([name = '', ...rest]) => [name, followed(name), ...rest])
-  return formatTable([['ACT', 'FOLLOWED MS', ...HEAD.slice(1)], ...withFollowed])
+  return formatTable([
+    ['ACT', 'FOLLOWED MS', ...(hasLowest ? ['LOWEST'] : []), ...HEAD.slice(1)],
+    ...rows.map(([name = '', ...rest]) => [name, ...cellsOf(name), ...rest]),
+  ])
 }
 
 function kindRows(window: ActStats): string[][] {
@@ -166,7 +172,10 @@ function documentOf({ stats, ownLag, objections, notes, acts, interrupted, more 
     ...total
   } = stats
   const followed = new Map(
-    acts?.map(({ name, followedMs, problem }) => [name, { followedMs: followedMs ?? null, problem }]),
+    acts?.map(({ name, followedMs, ...others }) => [
+      name,
+      { followedMs: followedMs ?? null, ...others },
+    ]),
   )
   return {
     passed: objections.length === 0 && !interrupted,

@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX = 1024 * 1024
  */
 export class HttpClients {
   readonly #settings: LoadSettings
-  readonly #url: URL
+  #url: URL
   readonly #isTls: boolean
   readonly #clock: Clock
   readonly #recorder: RequestRecorder
@@ -47,6 +47,10 @@ export class HttpClients {
       error: 'not sent: too many in flight',
       mayHaveRun: false,
     })
+  }
+
+  moveTo(url: string): void {
+    this.#url = new URL(url)
   }
 
   /** Resolves when no request is in flight. */

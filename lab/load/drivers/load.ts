@@ -78,6 +78,12 @@ export class Load implements AsyncDisposable {
     return this.#lagMeter.lag()
   }
 
+  /** Opens new connections to another address of the site, with the same protocol. Open ones end as usual. */
+  moveTo(url: string): void {
+    this.#http.moveTo(url)
+    this.#sockets?.moveTo(url)
+  }
+
   /** Starts a new act. Requests that are sent from now on belong to it. */
   beginAct(name: string): void {
     this.#log.beginAct(name)

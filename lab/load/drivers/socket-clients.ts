@@ -16,7 +16,7 @@ const STOP_POLL_MS = 20
 /** Sends the messages of the kind `websocket`, over a fixed number of connections in turn. */
 export class SocketClients {
   readonly #settings: LoadSettings
-  readonly #url: string
+  #url: string
   /** How many connections are open at the same time. */
   readonly #connections: number
   readonly #clock: Clock
@@ -34,7 +34,7 @@ export class SocketClients {
     deps: { clock: Clock; random: Random; recorder: RequestRecorder },
   ) {
     this.#settings = settings
-    this.#url = new URL(settings.socketPath, settings.url).href.replace(/^http/, 'ws')
+    this.#url = this.#socketUrlOf(settings.url)
     this.#connections = Math.min(SOCKETS_MAX, Math.ceil(messagesPerSecond / MESSAGES_PER_SOCKET))
     this.#clock = deps.clock
     this.#random = deps.random
@@ -67,6 +67,10 @@ export class SocketClients {
     for (let count = this.#usable().length; count < this.#connections; count++) this.#open()
   }
 
+  moveTo(url: string): void {
+    this.#url = this.#socketUrlOf(url)
+  }
+
   killBegins(server: string): void {
     this.#killing.push(server)
     for (const client of this.#clients) client.killBegins(server)
@@ -91,6 +95,10 @@ export class SocketClients {
 
   abort(): void {
     for (const client of this.#clients) client.abort()
+  }
+
+  #socketUrlOf(site: string): string {
+    return new URL(this.#settings.socketPath, site).href.replace(/^http/, 'ws')
   }
 
   #usable(): SocketClient[] {

@@ -1,0 +1,31 @@
+import type { Watched } from './watch.ts'
+
+export interface ActWatched extends Watched {
+  readonly name: string
+  readonly isPlanned: boolean
+}
+
+/** Says what happened in an act. @param number of replicas that the ring must have */
+export function sentenceOf(act: ActWatched, number: number): string {
+  const { name, isPlanned, enoughMs, settledMs, lowest, highest, problem } = act
+  const isBack = !isPlanned && enoughMs !== undefined
+  const back = isBack ? `, ${number} again after ${secondsOf(enoughMs)}` : ''
+  const hosts = Object.entries(act.replicas).map(([host, count]) => `${count} on ${host}`)
+  const end =
+    settledMs === undefined
+      ? `Not exactly ${number}: ${problem}`
+      : `Exactly ${number} after ${secondsOf(settledMs)}, and it stays so. Running: ${hosts.join(', ')}`
+  return `${name}: ${lowest === highest ? 'always' : `${lowest} to`} ${highest} in traffic${back}. ${end}`
+}
+
+/** The promises that an act has broken, as sentences. */
+export function objectionsTo({ name, problem, shortage }: ActWatched, number: number): string[] {
+  return [
+    ...(shortage === undefined ? [] : [`${name}: fewer than ${number} were in traffic; ${shortage}`]),
+    ...(problem === undefined ? [] : [`${name}: it did not end with exactly ${number}: ${problem}`]),
+  ]
+}
+
+function secondsOf(ms: number): string {
+  return `${(ms / 1000).toFixed(1)} s`
+}
