@@ -49,6 +49,15 @@ test('scenarios have defaults of their own', () => {
   })
 })
 
+test('the scenario scale has one replica more than hosts, and all acts', () => {
+  expect(parseProve(['scale', '--hosts', '2', '--containers'])).toMatchObject({
+    kind: 'scale',
+    replicas: 3,
+    containers: true,
+    troubles: ['power-cut', 'freeze', 'split', 'drain', 'shutdown'],
+  })
+})
+
 test('marks and kills are passed on as words', () => {
   expect(parseProve(['mark', 'second', 'act'])).toEqual({
     kind: 'tell',
@@ -72,6 +81,11 @@ test('wrong options are refused with an error that names them', async () => {
     [['churn', ...site], /--url is only for your own site/],
     [['churn', '--', 'x'], /takes no COMMAND/],
     [['churn', 'more'], /after --/],
+    [['churn', '--hosts', '2'], /--hosts is only for the scenario scale/],
+    [['scale', '--hosts', '1'], /whole number from 2/],
+    [['scale', '--acts', 'flood'], /"flood" is none of power-cut/],
+    [['scale', '--duration', '1m'], /--duration is not for the scenario scale/],
+    [['scale', '--quick', '--hosts', '2'], /at least 3 hosts/],
     [['mark'], /needs a name/],
     [['--nope'], /nope/],
   ] as const)

@@ -1,0 +1,52 @@
+/** `muster prove scale`: hosts in network namespaces keep the number of replicas under load. */
+import { readdirSync } from 'node:fs'
+import { networkInterfaces } from 'node:os'
+import { expect, test } from 'vitest'
+import { MUSTER } from '../../lab/harness/programs.ts'
+import { TestProcess } from '../../lab/harness/test-process.ts'
+import { Tier } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+
+/** @param tier has the directory for temporary files, and ends the command with the test */
+function proveScale(tier: Tier, ...args: string[]): TestProcess {
+  return tier.spawn([process.execPath, MUSTER, 'prove', 'scale', ...args], { TMPDIR: tier.directory })
+}
+
+test('a host that loses power is replaced, and a drain never leaves too few replicas', async () => {
+  await using tier = Tier.ofAgents()
+  const run = proveScale(tier, '--quick', '--replicas', '3', '--rate', '5')
+  expect(await run.exited, run.output).toBe(0)
+  expect(run.output).toMatch(/^1 host-1 loses power: .* 3 again after .* Exactly 3 /m)
+  expect(run.output).toMatch(/^2 muster drain host-2: 3 to .* 0 on host-1, 0 on host-2, 3 on host-3$/m)
+  expect(run.output).toMatch(/^proved: \d+ requests, 0 lost, 0 doubled/m)
+})
+
+test.for([
+  '--hosts 3',
+  '--hosts 2',
+  '--hosts 3 --containers',
+  '--hosts 2 --containers',
+  '--hosts 2 --hosts-balance',
+])(
+  'with %s, all faults and all maintenance end with exactly N replicas, and lose no request',
+  { tags: ['long', 'endurance'] },
+  async form => {
+    await using tier = Tier.ofAgents()
+    const run = proveScale(tier, ...form.split(' '))
+    expect(await run.exited, run.output).toBe(0)
+  },
+)
+
+test('Ctrl-C ends all hosts, also a frozen one, and leaves no file', { tags: 'long' }, async () => {
+  await using tier = Tier.ofAgents()
+  const interfaces = Object.keys(networkInterfaces())
+  const run = proveScale(tier, '--hosts', '2', '--acts', 'freeze', '--rate', '5', '--timeout', '5s')
+  await eventually(
+    () => run.output,
+    output => / 1 host-1 freezes$/m.test(output),
+  )
+  expect(await run.end('SIGINT'), run.output).toBe(130)
+  expect(run.output).toMatch(/^total /m)
+  expect(readdirSync(tier.directory)).toEqual([])
+  expect(Object.keys(networkInterfaces())).toEqual(interfaces)
+})
