@@ -48,7 +48,7 @@ function checkDocker(isRoot: boolean): void {
 }
 
 function checkNetwork(flags: readonly string[]): void {
-  const script = 'ip link add a type bridge && ip link add b type veth peer name c'
+  const script = 'ip link add name one type bridge && ip link add name two type veth peer name three'
   const { status, stderr } = spawnSync(
     programPath('unshare'),
     [...flags, '--pid', '--fork', '--mount-proc', 'sh', '-c', script],
