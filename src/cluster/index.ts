@@ -40,6 +40,7 @@ export {
   peerOf,
   sharesIn,
   shareTags,
+  shortHashOf,
   unreadyPoolsIn,
   wantedTags,
 } from './tags/scale.ts'

@@ -1,7 +1,8 @@
 import { groupBy, type Scope } from '../base/index.ts'
-import { downTags, drainsTags, type NodeTags, sharesIn } from '../cluster/index.ts'
+import { downTags, drainsTags, type NodeTags, type PeerQueries, sharesIn } from '../cluster/index.ts'
 import { type DrainRecord, memberOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
+import { IN_TRAFFIC_CALL, inTrafficText } from './in-traffic.ts'
 
 /** A balancer's pools, as far as the hosts of replicas must know them. */
 type Pools = readonly {
@@ -11,6 +12,7 @@ type Pools = readonly {
 
 interface NewsDeps {
   readonly serf: Engine
+  readonly peers: Pick<PeerQueries, 'answer'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly pools: () => Pools
   readonly drains: () => readonly DrainRecord[]
@@ -18,8 +20,14 @@ interface NewsDeps {
   readonly onChange: (listener: () => void) => () => void
 }
 
-/** Tells the hosts of replicas, in a balancer's tags, which of them it has lost, and when operators' drains change. */
-export function announceLosses({ serf, tags, pools, drains, onChange }: NewsDeps, scope: Scope): void {
+/**
+ * Tells the hosts of replicas, in a balancer's tags, which of them it has lost, and when operators' drains change.
+ * Also answers which replicas get traffic.
+ */
+export function announceLosses(deps: NewsDeps, scope: Scope): void {
+  const { serf, peers, tags, pools, drains, onChange } = deps
+  const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
+  scope.defer(peers.answer(IN_TRAFFIC_CALL, pool => Promise.resolve(inTrafficText(serversOf(pool)))))
   const announce = () => {
     const scaledPools = new Map(
       serf.members().flatMap(({ name, status, tags }) => {

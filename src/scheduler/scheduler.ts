@@ -34,6 +34,7 @@ import { isPoolName } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Supervisor } from '../supervisor/index.ts'
 import { type SavedState, StateFile } from './drivers/state-file.ts'
+import { InTraffic } from './in-traffic.ts'
 import { KnownDrains } from './known-drains.ts'
 import type { HostMemory, Problem } from './room.ts'
 import { isHandingOver, ScaledService, stayingShares, type Template } from './scaled-service.ts'
@@ -90,6 +91,7 @@ export class Scheduler {
   readonly #file: StateFile
   readonly #placement: Placement
   readonly #drains: KnownDrains
+  readonly #inTraffic: InTraffic
   readonly #services = new Map<string, ScaledService>()
   /** The services that have had their number once. Until then, the services that they succeed keep running. */
   readonly #placed = new WeakSet<ScaledService>()
@@ -118,6 +120,7 @@ export class Scheduler {
       saved && readSavedPlacement(saved.placement, Math.max(0, clock.wallMs() - saved.atMs))
     this.#placement = new Placement(placement, clock.nowMs())
     this.#drains = new KnownDrains(saved?.drains ?? [], { ...deps, onChange: () => this.wake() })
+    this.#inTraffic = new InTraffic(deps)
     this.#timer = new TickTimer(clock, () => this.#pass())
     this.#passes = new Listeners('scheduler', log)
   }
@@ -355,10 +358,21 @@ export class Scheduler {
 
   async #ask({ id, service, hosts }: Extract<Effect, { kind: 'ask' }>): Promise<void> {
     const { clock, peers } = this.#deps
-    const onAnswer = (host: string, share: Share) => {
-      if (!hosts.includes(host)) return
+    const tell = (host: string, share: Share) => {
       this.#placement.answered(id, host, share, clock.nowMs())
       this.wake()
+    }
+    let counted: ReturnType<InTraffic['ask']> | undefined
+    const onAnswer = (host: string, share: Share) => {
+      if (!hosts.includes(host)) return
+      const { pool, marked = 0 } = this.#shares.get(service) ?? {}
+      if (pool === undefined || marked === 0) return tell(host, share)
+      // A drain may rely only on replicas that get traffic. The sign of life must not wait for that count.
+      tell(host, { ...share, serving: 0 })
+      counted ??= this.#inTraffic.ask(pool)
+      void counted.then(countOf =>
+        tell(host, { ...share, serving: Math.min(share.serving, countOf(host)) }),
+      )
     }
     if (hosts.length <= NODES_ASKED_MAX) await peers.askNodes(SHARE_CALL, hosts, service, onAnswer)
     else await peers.askHosts(SHARE_CALL, service, service, onAnswer).catch(() => undefined) // gossip has stopped

@@ -107,7 +107,7 @@ export function wantedTags(wanted: ReadonlyMap<string, number>): Tags {
 /** Returns a balancer's tag for its drains in force. */
 export function drainsTags(drains: readonly DrainRecord[]): Tags {
   const keys = drains.map(({ server, pool, forced }) => [server, pool, forced].join()).sort()
-  return keys.length === 0 ? {} : { [DRAINS_TAG]: hashOf(keys.join(' '), 2 * HASH_LENGTH) }
+  return keys.length === 0 ? {} : { [DRAINS_TAG]: shortHashOf(keys.join(' '), 2 * HASH_LENGTH) }
 }
 
 /** Returns a text that changes with a balancer's drains. Undefined: it has none. */
@@ -120,7 +120,7 @@ export function drainsVersionIn(tags: Tags): string | undefined {
  * @param hosts whose servers are all down, or `host:port` for one server. The most important is first
  */
 export function downTags(hosts: readonly string[]): Tags {
-  const hashes = hosts.slice(0, DOWN_HOSTS_MAX).map(host => hashOf(host))
+  const hashes = hosts.slice(0, DOWN_HOSTS_MAX).map(host => shortHashOf(host))
   return hashes.length === 0 ? {} : { [DOWN_TAG]: hashes.join(',') }
 }
 
@@ -133,7 +133,7 @@ export function balancerViewIn(tags: Tags): BalancerView | undefined {
     wanted: new Map(
       entries.map(([, pool = '', number]) => [pool, Math.min(Number(number), REPLICAS_MAX)]),
     ),
-    isDown: host => down?.includes(hashOf(host)) === true,
+    isDown: host => down?.includes(shortHashOf(host)) === true,
   }
 }
 
@@ -147,7 +147,8 @@ export function peerOf({ name, status, tags }: SerfMember): Peer {
   }
 }
 
-function hashOf(text: string, length = HASH_LENGTH): string {
+/** Stands for a name where bytes are few. Two names can have the same hash. */
+export function shortHashOf(text: string, length = HASH_LENGTH): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, length)
 }
 
