@@ -43,7 +43,8 @@ export async function runScale(options: ScaleOptions, signal: AbortSignal): Prom
   )
   const progress = scope.use(showProgress(load, clock))
   const results = await performAll({ tier, load, clock }, options, signal)
-  await load.stop()
+  // After Ctrl-C, requests on a frozen host would get no answer. They are not counted.
+  if (!signal.aborted) await load.stop()
   progress[Symbol.dispose]()
   return conclude({ tier, load, clock }, options, results, signal)
 }

@@ -36,7 +36,7 @@ export interface Watched {
   readonly replicas: Readonly<Record<string, number>>
 }
 
-const POLL_MS = 50
+const POLL_MS = 100
 
 /**
  * @param isDone false while the act is being performed. It throws if the act has failed
