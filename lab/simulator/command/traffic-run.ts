@@ -1,16 +1,18 @@
+import { readFileSync } from 'node:fs'
 import { formatOf, print, printJson } from '../../../src/cli/output/output.ts'
 import { formatTable } from '../../../src/cli/output/table.ts'
 import { compareScalers } from '../scaling/compare.ts'
 import { APPLICATIONS } from '../scaling/site.ts'
-import { readTrace, TRACES } from '../scaling/trace.ts'
+import { parseTrace, TRACES } from '../scaling/trace.ts'
 import type { TrafficOptions } from './options.ts'
 
 /** Compares Muster's rule with Kubernetes's, for each trace and each kind of application. */
 export async function runTrafficStudy(options: TrafficOptions): Promise<void> {
   const { start: startSeconds, seed } = options
-  const results = (Object.keys(TRACES) as (keyof typeof TRACES)[]).flatMap(trace =>
+  const results = Object.entries(TRACES).flatMap(([trace, part]) =>
     Object.entries(APPLICATIONS).flatMap(([server, application]) => {
-      const run = { trace: readTrace(trace), application, startSeconds, seed }
+      const text = readFileSync(new URL(`../scaling/traces/${trace}.csv`, import.meta.url), 'utf8')
+      const run = { trace: parseTrace(text, part), application, startSeconds, seed }
       return compareScalers(run).map(comparison => ({ trace, server, ...comparison }))
     }),
   )

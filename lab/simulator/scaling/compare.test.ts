@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { compareScalers } from './compare.ts'
 import { APPLICATIONS } from './site.ts'
-import { readTrace } from './trace.ts'
+import { parseTrace } from './trace.ts'
 
 test('both rules follow a step in the traffic, and with Muster fewer requests are late', () => {
   const trace = { seconds: 600, loadAt: (second: number) => (second < 320 ? 0.5 : 4) }
@@ -15,6 +15,7 @@ test('both rules follow a step in the traffic, and with Muster fewer requests ar
   for (const result of [muster, kubernetes]) expect(result?.meanReplicas).toBeGreaterThan(4)
 })
 
-test('the traces have their full length', () => {
-  expect([readTrace('nasa95').seconds, readTrace('azure-code23').seconds]).toEqual([5_400, 3_430])
+test('the highest row of a trace is the load 12, and the load is linear between rows', () => {
+  const trace = parseTrace('second,requests\n0,99\n10,5\n20,10\n', { from: 10, to: 30 })
+  expect([trace.seconds, ...[0, 10, 20].map(second => trace.loadAt(second))]).toEqual([20, 6, 9, 12])
 })

@@ -1,5 +1,3 @@
-import { readFileSync } from 'node:fs'
-
 /** Traffic over time. A load of 1 is the rate that one replica can serve. */
 export interface Trace {
   readonly seconds: number
@@ -15,10 +13,8 @@ export const TRACES = {
 /** The highest row of a trace gets this load. */
 const LOAD_MAX = 12
 
-/** Reads a trace. The load is linear between the middles of the rows. */
-export function readTrace(name: keyof typeof TRACES): Trace {
-  const { from, to } = TRACES[name]
-  const text = readFileSync(new URL(`traces/${name}.csv`, import.meta.url), 'utf8')
+/** Reads the text of a file in `traces/`. The load is linear between the middles of the rows. */
+export function parseTrace(text: string, { from, to }: { from: number; to: number }): Trace {
   const rows = [...text.matchAll(/^(\d+),(\d+)/gm)]
     .map(([, second, requests]) => ({ second: Number(second), requests: Number(requests) }))
     .filter(({ second }) => second >= from && second < to)
