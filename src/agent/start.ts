@@ -27,6 +27,7 @@ import {
   findContainers,
 } from './components/labels.ts'
 import { createAgent } from './components/lifecycle.ts'
+import { callOrchestrators } from './components/orchestrators.ts'
 import { keepOverrides } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import { reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
@@ -85,7 +86,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   })
   const drains = manageDrains(node, balancing)
   const deploys = await manageDeploys(node)
-  await scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
+  const scaling = await scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
+  await callOrchestrators(node, { balancing, scaling, overrides })
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring })
   await startDiagnostics(node, { ...balancer, configuring, drains, deploys })

@@ -16,6 +16,7 @@ export {
   peerQueries,
 } from './peers/queries.ts'
 export { balancersIn, hostsOf, otherBalancers } from './tags/balancers.ts'
+export { type Caller, callersOf, callerTags } from './tags/callers.ts'
 export {
   type Endpoint,
   isHostLocal,

@@ -68,6 +68,7 @@ export function completeSettings(
   const cluster = clusterOf(settings, world, report)
   if (cluster.engine === 'serf') checkSerfEngine(cluster, sections.cluster, report)
   checkAcme(settings, report)
+  checkPoolScales(settings, report)
   checkDashboardHost(settings, report)
   const { ip } = cluster.bind
   // Containers are published on this address, processes are only probed there.
@@ -215,6 +216,15 @@ function tagsOf(
   return balancer === undefined ? tags : withBalancerRole(tags)
 }
 
+const NEEDS_ROLE =
+  'needs the tag role=balancer, by which balancers find each other; remove node.tags.role'
+
+function checkPoolScales({ balancer, node }: Settings, report: ProblemReporter): void {
+  for (const [name, { scale }] of Object.entries(balancer?.pools ?? {}))
+    if (scale !== null && !isBalancer(withBalancerRole(node.tags)))
+      report.problem(`balancer.pools.${name}.scale`, NEEDS_ROLE)
+}
+
 function checkAcme({ balancer, acme, node, state_dir }: Settings, report: ProblemReporter): void {
   for (const [name, { tls }] of Object.entries(balancer?.frontends ?? {})) {
     const setting = `balancer.frontends.${name}.tls.hosts`
@@ -222,11 +232,7 @@ function checkAcme({ balancer, acme, node, state_dir }: Settings, report: Proble
     if (wildcard !== undefined && acme.dns_hook === undefined)
       report.problem(setting, `${wildcard} needs acme.dns_hook, because the authority checks it in DNS`)
     if ((tls?.hosts.length ?? 0) === 0) continue
-    if (!isBalancer(withBalancerRole(node.tags)))
-      report.problem(
-        setting,
-        'needs the tag role=balancer, by which balancers find each other; remove node.tags.role',
-      )
+    if (!isBalancer(withBalancerRole(node.tags))) report.problem(setting, NEEDS_ROLE)
     // HAProxy's file has the paths without quotes, and in `map(…)`, where a comma would end them.
     if (!/^[\w.:@/=+-]+$/.test(state_dir))
       report.problem(setting, 'needs a state_dir of letters, digits and _ . : @ / = + -')

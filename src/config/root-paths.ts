@@ -99,6 +99,10 @@ function agentCommands({
     ['on_harm', on_harm],
     ['acme.dns_hook', acme.dns_hook],
     ['balancer.haproxy', balancer?.haproxy],
+    ...Object.entries(balancer?.pools ?? {}).map(([pool, { scale }]): [string, Command] => [
+      `balancer.pools.${pool}.scale.command`,
+      scale?.command,
+    ]),
   ]
 }
 

@@ -161,6 +161,16 @@ export type ListWarning = { readonly pool: string; readonly list: string } & (
   | { readonly code: 'list-refused' | 'list-ignored'; readonly entries: string }
 )
 
+/** A problem of a pool whose replicas somebody else runs. `caller` is the balancer that calls its command now. */
+export type OrchestratorWarning = {
+  readonly pool: string
+  readonly replicas: number
+  readonly caller: string
+} & (
+  | { readonly code: 'scale-command-failed'; readonly problem: string }
+  | { readonly code: 'scale-servers-missing'; readonly servers: number; readonly forMs: number }
+)
+
 /** Why some requests of a pool have ended early. */
 export interface RequestCause {
   readonly code:
@@ -181,6 +191,7 @@ export interface RequestCause {
 export type Warning =
   | GuestRefusal
   | ListWarning
+  | OrchestratorWarning
   | SerfWarning
   | AddressWarning
   | CertificateMessage

@@ -193,6 +193,10 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'routes-without-key': `host names in labels of containers count only for the balancer of this host, because agents ask each other only with a ring key; ${MAKE_KEY}`,
   'disk-full': ({ path }) =>
     say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
+  'scale-command-failed': ({ pool, replicas, problem, caller }) =>
+    say`balancer.pools.${pool}.scale.command has failed to set ${count(replicas, 'replica')} (${problem}); the servers that run stay in traffic, and ${caller} makes the next call`,
+  'scale-servers-missing': ({ pool, replicas, servers, forMs, caller }) =>
+    say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command; see whether the new servers start, and whether they join the pool`,
   'containers-unseen': ({ problem }) =>
     say`this agent cannot see which containers run now, and uses those that it knows: ${problem}`,
 

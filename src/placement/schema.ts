@@ -49,12 +49,15 @@ export const poolScale = settings({
   concurrency: concurrency.describe(
     'The requests that a replica works on at once: workers × threads, or about 3 for an event loop. Needed if `max` is above `min`. Default: `max_connections`.',
   ),
-  command: z
-    .union(
-      [line.min(1), z.array(line).min(1)],
-      'takes a command line, or a list of a program and its arguments',
-    )
-    .describe('Makes somebody else run the wanted number of replicas.'),
+  command: line
+    .min(1)
+    .describe(
+      'A command line for `sh` that makes somebody else run `$SCALE_REPLICAS` servers in all. `$SCALE_POOL` is the name of the pool.',
+    ),
+  timeout: duration
+    .refine(ms => ms >= 1_000 && ms <= 3_600_000, 'takes 1s to 1h')
+    .prefault('2m')
+    .describe('The command is killed after this time. It need not wait until the servers are ready.'),
 }).transform((given, context) => {
   checkLimits(given, context)
   return { ...given, down_after: given.down_after ?? DOWN_AFTER_MS }

@@ -4,6 +4,8 @@
  */
 export type { Demand, DemandReason, DemandTrouble } from './demand.ts'
 export { HostUsage } from './host-usage.ts'
+export { commandOrchestrator } from './orchestrators/command.ts'
+export { Orchestration } from './orchestrators/orchestration.ts'
 export { Overrides, scaledNamesIn } from './overrides.ts'
 export { type Advice, type RuleSettings, ScalingRule, type Second } from './rule.ts'
 export { Scaling } from './scaling.ts'

@@ -13,8 +13,6 @@ const USAGE_SECONDS_MAX = 5
 const ASK_SECONDS = { busy: 2, quiet: 30 }
 /** The traffic counts as over after this time. */
 const QUIET_SECONDS = 10
-/** After a start of the balancer, the servers of a command take this long to enter the pool. */
-const ARRIVAL_SECONDS = 15
 /** A host is busy if its replicas wait for a processor for this share of their time. */
 const BUSY_WAIT_SHARE = 0.25
 
@@ -60,7 +58,7 @@ export class PoolScaler {
    * @param numbers by member
    */
   takeOver(numbers: ReadonlyMap<string, number>): void {
-    for (const [member, number] of numbers) if (!this.#known.has(member)) this.#raiseTo(number)
+    for (const [member, number] of numbers) if (!this.#known.has(member)) this.raiseTo(number)
     this.#known = new Set([...this.#known, ...numbers.keys()])
   }
 
@@ -72,7 +70,7 @@ export class PoolScaler {
   /** Ends a sleep at once, because a request waits. @returns false if the pool did not sleep */
   wake(): boolean {
     if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
-    this.#raiseTo(1)
+    this.raiseTo(1)
     this.#waking = { at: this.#seconds, hasFailed: false }
     return true
   }
@@ -95,16 +93,14 @@ export class PoolScaler {
     return { service, withBacklog: this.#isCrowded && this.#settings().concurrency === undefined }
   }
 
-  /** Lets one second pass. @param state `isForced`: `muster scale` has set the number */
-  step(own: Counts & { ready: number }, state: { isDeploying: boolean; isForced: boolean }): void {
+  /** Lets one second pass. */
+  step(own: Counts & { ready: number }, state: { isDeploying: boolean }): void {
     this.#seconds++
     const { ready } = own
     const counts = this.#withOthers(own)
     if (isUsed(counts)) this.#usedAt = this.#seconds
     if (counts.inFlight > ready) this.#isCrowded = true
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
-    if (this.pool.service === undefined && !state.isForced && this.#seconds <= ARRIVAL_SECONDS)
-      this.#raiseTo(ready)
     const isFresh = this.#usage !== undefined && this.#seconds - this.#usage.at <= USAGE_SECONDS_MAX
     const { backlog, ...processors } = processorsOf(
       isFresh ? this.#usage?.byHost : undefined,
@@ -123,7 +119,8 @@ export class PoolScaler {
     this.#watchStart(own)
   }
 
-  #raiseTo(replicas: number): void {
+  /** Takes a number as if the traffic had needed it just now. */
+  raiseTo(replicas: number): void {
     const wanted = Math.min(replicas, this.pool.max)
     this.#rule.raiseTo(wanted)
     if (this.#advice !== undefined && wanted > this.#advice.wanted)

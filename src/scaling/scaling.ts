@@ -80,6 +80,12 @@ export class Scaling {
     return this.#changes.add(listener)
   }
 
+  /** Keeps at least this many replicas of a pool for `down_after`, because they already run. */
+  raiseTo(pool: string, replicas: number): void {
+    this.#scalers.get(pool)?.raiseTo(replicas)
+    this.#announce()
+  }
+
   warnings(): Warning[] {
     if (this.#scalers.size === 0) return []
     const { pools } = this.#deps.balancer.status()
@@ -149,7 +155,7 @@ export class Scaling {
       const scaler = this.#scalers.get(name)
       if (scaler === undefined) continue
       const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
-      scaler.step(own, { isDeploying, isForced: this.#isForced(scaler.pool) })
+      scaler.step(own, { isDeploying })
       this.#askHosts(scaler)
     }
     this.#announce()

@@ -179,6 +179,11 @@ asRoot(
     writeFileSync(file, '')
     for (const config of [
       { on_harm: `sh ${file} >/dev/null` },
+      {
+        balancer: {
+          pools: { web: { scale: { min: 2, max: 2, command: `sh ${file} $SCALE_REPLICAS` } } },
+        },
+      },
       { services: { job: { command: ['sh', file] } } },
       { services: { job: { command: 'true', env_file: file } } },
       { services: { job: { command: 'true', env: { PATH: `/usr/bin:${app}/bin` } } } },

@@ -38,6 +38,7 @@ const OWN = [
   'pools.<name>.scale.down_after',
   'pools.<name>.scale.concurrency',
   'pools.<name>.scale.command',
+  'pools.<name>.scale.timeout',
 ]
 
 /** For each key of `balancer` a value that is not the default, and what else it takes. */

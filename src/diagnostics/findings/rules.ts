@@ -225,6 +225,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['hold-too-short', hasWarning('hold-too-short')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
+  ['warning', hasWarning('scale-command-failed', 'scale-servers-missing')],
   ...LIST_RULES,
   ['guest-refused', c => isGuestRefusal(c.warning)],
   ['container-labels', hasWarning('container-labels', 'routes-without-key')],

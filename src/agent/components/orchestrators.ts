@@ -1,0 +1,37 @@
+import { join } from 'node:path'
+import { componentLog } from '../../base/index.ts'
+import {
+  commandOrchestrator,
+  Orchestration,
+  type Overrides,
+  type Scaling,
+} from '../../scaling/index.ts'
+import type { Balancing } from '../balancer/balancing.ts'
+import type { NewNode } from './gossip.ts'
+
+/** Lets somebody else run the replicas of each pool that has `scale`, if this node is a balancer. */
+export async function callOrchestrators(
+  node: NewNode,
+  parts: { balancing: Balancing | undefined; scaling: Scaling | undefined; overrides: Overrides },
+): Promise<void> {
+  const { config, scope, components } = node
+  const { balancing, scaling, overrides } = parts
+  if (balancing === undefined || scaling === undefined) return
+  const orchestration = await Orchestration.start(
+    {
+      ...node,
+      log: componentLog(node.log, 'balancer'),
+      scaling,
+      overrides,
+      pools: () => balancing.settings().pools,
+      onSettings: listener => balancing.onSettings(listener),
+      status: () => balancing.status(),
+      orchestratorOf: (pool, { command }) =>
+        commandOrchestrator(command, pool, join(config.run_dir, `scale-${pool}.lock`)),
+      path: join(config.state_dir, 'scale-numbers'),
+    },
+    scope,
+  )
+  const stop = () => orchestration.stop()
+  components.add({ warnings: () => orchestration.warnings(), prepareToLeave: stop, stop })
+}

@@ -1,0 +1,206 @@
+import { isDeepStrictEqual } from 'node:util'
+import { type Clock, formatAge, type Log, messageOf, type Scope, TickTimer } from '../../base/index.ts'
+import { balancerViewIn, callersOf, callerTags, type NodeTags } from '../../cluster/index.ts'
+import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
+import type { Journal } from '../../journal/index.ts'
+import type { Warning } from '../../messages/index.ts'
+import type { PoolScale } from '../../placement/schema.ts'
+import type { Engine, SerfMember } from '../../serf/index.ts'
+import { NumbersFile } from '../drivers/numbers-file.ts'
+import type { Overrides } from '../overrides.ts'
+import type { Scaling } from '../scaling.ts'
+import { FirstNumber } from './first-number.ts'
+import type { Orchestrator } from './orchestrator.ts'
+import { PoolCalls } from './pool-calls.ts'
+
+interface OrchestrationDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  readonly journal: Pick<Journal, 'append'>
+  readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
+  readonly overrides: Pick<Overrides, 'get' | 'onChange'>
+  /** Returns the settings of the balancer's pools in force. */
+  readonly pools: () => Readonly<Record<string, { readonly scale: PoolScale | null }>>
+  readonly onSettings: (listener: () => void) => () => void
+  readonly status: () => Pick<BalancerStatus, 'pools'>
+  readonly orchestratorOf: (pool: string, scale: PoolScale) => Orchestrator
+  /** The file that keeps the numbers for the next agent. */
+  readonly path: string
+}
+
+interface Pool {
+  readonly name: string
+  scale: PoolScale
+  readonly first: FirstNumber
+  readonly calls: PoolCalls
+}
+
+/** The actor in the journal. */
+const ACTOR = 'scale.command'
+const PASS_MS = 500
+
+/**
+ * Gives the number in force to the orchestrator of each pool that has `scale`. Of several balancers, one calls.
+ * Without such a pool it does nothing. docs/decisions/0028 has the reasons.
+ */
+export class Orchestration {
+  readonly #deps: OrchestrationDeps
+  readonly #file: NumbersFile
+  readonly #timer: TickTimer
+  readonly #pools = new Map<string, Pool>()
+  readonly #running = new Map<AbortController, Promise<void>>()
+  /** The numbers in the file. */
+  #saved = new Map<string, number>()
+  #written: Promise<void> = Promise.resolve()
+  #announced = {}
+
+  private constructor(deps: OrchestrationDeps) {
+    this.#deps = deps
+    this.#file = new NumbersFile(deps.path)
+    this.#timer = new TickTimer(deps.clock, () => this.#pass())
+  }
+
+  /** Never throws. */
+  static async start(deps: OrchestrationDeps, scope: Scope): Promise<Orchestration> {
+    const orchestration = new Orchestration(deps)
+    orchestration.#saved = await orchestration.#file.read().catch((failure: unknown) => {
+      deps.log.warn({ reason: messageOf(failure) }, 'cannot read the last numbers of replicas')
+      return new Map()
+    })
+    const wake = () => orchestration.#timer.schedule(deps.clock.nowMs())
+    scope.defer(() => orchestration.stop())
+    scope.defer(deps.onSettings(wake))
+    scope.defer(deps.scaling.onChange(wake))
+    scope.defer(deps.overrides.onChange(wake))
+    wake()
+    return orchestration
+  }
+
+  warnings(): Warning[] {
+    const nowMs = this.#deps.clock.nowMs()
+    return [...this.#pools.values()].flatMap(({ calls }) => calls.warning(nowMs) ?? [])
+  }
+
+  /** Kills the calls that run, and leaves the next ones to other balancers. Can be called twice. */
+  async stop(): Promise<void> {
+    this.#timer.stop()
+    for (const call of this.#running.keys()) call.abort('killed, because the agent ends')
+    await Promise.all([...this.#running.values(), this.#written])
+    this.#pools.clear()
+    this.#announce()
+  }
+
+  #pass(): void {
+    const nowMs = this.#deps.clock.nowMs()
+    this.#configure(nowMs)
+    if (this.#pools.size > 0) {
+      this.#decide(nowMs)
+      this.#timer.schedule(nowMs + PASS_MS)
+    }
+    this.#announce()
+  }
+
+  #announce(): void {
+    const own = callerTags(new Map([...this.#pools].map(([name, { calls }]) => [name, calls.own])))
+    if (!isDeepStrictEqual(own, this.#announced)) this.#deps.tags.setScaleTags('orchestration', own)
+    this.#announced = own
+  }
+
+  #configure(nowMs: number): void {
+    const settings = this.#deps.pools()
+    for (const name of this.#pools.keys()) if (!settings[name]?.scale) this.#pools.delete(name)
+    for (const [name, { scale }] of Object.entries(settings)) {
+      if (scale === null) continue
+      const pool = this.#pools.get(name) ?? {
+        name,
+        scale,
+        first: new FirstNumber(this.#saved.get(name), nowMs),
+        calls: new PoolCalls(name, this.#deps.serf.local().name),
+      }
+      if (pool.scale.command !== scale.command || pool.scale.timeout !== scale.timeout)
+        pool.calls.reset()
+      pool.scale = scale
+      this.#pools.set(name, pool)
+    }
+  }
+
+  #decide(nowMs: number): void {
+    const { serf, scaling, overrides, status } = this.#deps
+    const self = serf.local().name
+    const others = serf.members().filter(({ name, status }) => name !== self && status === 'alive')
+    const statuses = status().pools
+    const numbers = new Map([...this.#saved].filter(([name]) => this.#pools.has(name)))
+    for (const pool of this.#pools.values()) {
+      const { name, scale, first, calls } = pool
+      const all = statuses.find(found => found.name === name)?.servers ?? []
+      if (!first.isFound(nowMs)) {
+        const living = all.filter(server => isPresent(server) || server.state === 'entering')
+        first.observe(living.length, others.length > 0, nowMs)
+        // A number from `muster scale` says nothing about the traffic.
+        if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
+        continue
+      }
+      const own = scaling.demands().find(demand => demand.pool === name)?.wanted ?? first.number
+      const wanted = Math.max(scale.min, own, ...others.map(member => wantedBy(member, name)))
+      // Any member can send any number, and a cloud bills by the machine. So nothing beats this balancer's `max`.
+      const number = Math.min(overrides.get(name) ?? wanted, scale.max)
+      numbers.set(name, number)
+      const view = { number, servers: all.filter(isPresent).length, others: callersOf(others, name) }
+      if (calls.decide(view, nowMs)) this.#begin(pool, number, view.servers)
+    }
+    this.#save(numbers)
+  }
+
+  #begin(pool: Pool, replicas: number, servers: number): void {
+    const abort = new AbortController()
+    const ended = this.#call(pool, replicas, servers, abort).finally(() => this.#running.delete(abort))
+    this.#running.set(abort, ended)
+  }
+
+  async #call(pool: Pool, replicas: number, servers: number, abort: AbortController): Promise<void> {
+    const { clock, log, journal, orchestratorOf } = this.#deps
+    const { name, scale, calls } = pool
+    const beganMs = clock.nowMs()
+    const limit = clock.after(scale.timeout, () =>
+      abort.abort(`killed after ${formatAge(scale.timeout)}, its scale.timeout`),
+    )
+    const problem = await orchestratorOf(name, scale)
+      .scaleTo(replicas, abort.signal)
+      .then(() => undefined, messageOf)
+    limit.cancel()
+    calls.ended(replicas, problem, clock.nowMs())
+    journal.append({
+      kind: 'command',
+      actor: ACTOR,
+      command: `scale ${name} ${replicas}`,
+      reason: `the pool had ${servers}`,
+      outcome: problem ?? 'done',
+      tookMs: Math.round(clock.nowMs() - beganMs),
+    })
+    if (problem === undefined) log.info({ pool: name, replicas, servers }, 'scale.command has run')
+    else
+      log.warn({ pool: name, replicas, problem }, 'scale.command has failed; the servers that run stay')
+  }
+
+  #save(numbers: Map<string, number>): void {
+    if (isDeepStrictEqual(numbers, this.#saved)) return
+    this.#saved = numbers
+    this.#written = this.#file.write(numbers).catch((failure: unknown) => {
+      this.#deps.log.warn(
+        { reason: messageOf(failure) },
+        'cannot save the numbers of replicas; the next agent counts the servers instead',
+      )
+    })
+  }
+}
+
+function wantedBy({ tags }: SerfMember, pool: string): number {
+  return balancerViewIn(tags)?.wanted.get(pool) ?? 0
+}
+
+/** A server that is drained still exists. So a call would not replace it. */
+function isPresent({ state, liveness }: ServerStatus): boolean {
+  return state === 'ready' || (state === 'drain' && liveness === 'alive')
+}

@@ -1,0 +1,101 @@
+import { expect, test } from 'vitest'
+import { PoolCalls } from './pool-calls.ts'
+
+/** Balancers that decide each second, and hear each other's tags a second late. A call takes `callSeconds`. */
+function site(names: string[], callSeconds = 0) {
+  const balancers = new Map(names.map(name => [name, new PoolCalls('web', name)]))
+  const running = new Map<string, { number: number; untilSecond: number }>()
+  const state = {
+    number: 2,
+    servers: 2,
+    broken: [] as string[],
+    second: 0,
+    balancers,
+    /** @returns the calls, as `balancer second number` */
+    run(seconds: number): string[] {
+      const calls: string[] = []
+      for (const end = state.second + seconds; state.second < end; state.second++) {
+        const { number, servers, second } = state
+        const heard = [...balancers.values()].map(({ own }) => own)
+        for (const [name, balancer] of balancers) {
+          const others = heard.filter(other => other.name !== name)
+          if (balancer.decide({ number, servers, others }, second * 1_000)) {
+            expect([...running.keys()], 'a second call at once').toEqual([])
+            running.set(name, { number, untilSecond: second + callSeconds })
+            calls.push(`${name} ${second}s ${number}`)
+          }
+          const call = running.get(name)
+          if (call === undefined || call.untilSecond > second) continue
+          running.delete(name)
+          balancer.ended(call.number, state.broken.includes(name) ? 'no' : undefined, second * 1_000)
+        }
+      }
+      return calls
+    },
+    warning: (name: string) => balancers.get(name)?.warning(state.second * 1_000),
+  }
+  return state
+}
+
+test('the orchestrator is called once for each number, and never for a surplus', () => {
+  const pool = site(['a'])
+  expect(pool.run(1_000)).toEqual(['a 0s 2'])
+  Object.assign(pool, { number: 1 })
+  expect(pool.run(1_000)).toEqual(['a 1000s 1'])
+})
+
+test('slow machines get growing pauses, and a warning after five minutes', () => {
+  const pool = site(['a'])
+  pool.number = 5
+  expect(pool.run(290)).toEqual(['a 0s 5', 'a 30s 5', 'a 90s 5', 'a 210s 5'])
+  expect(pool.warning('a')).toBeUndefined()
+  expect(pool.run(800)).toEqual(['a 450s 5', 'a 750s 5', 'a 1050s 5'])
+  expect(pool.warning('a')).toMatchObject({ code: 'scale-servers-missing', servers: 2, replicas: 5 })
+})
+
+test('a loss is answered after a second, but servers that die again and again get growing pauses', () => {
+  const pool = site(['a'])
+  const loseAndReturn = () => {
+    pool.servers = 0
+    const calls = pool.run(2)
+    pool.servers = 2
+    return [...calls, ...pool.run(2)]
+  }
+  pool.run(100)
+  expect(loseAndReturn()).toEqual(['a 101s 2'])
+  expect(Array.from({ length: 50 }, loseAndReturn).flat().length).toBeLessThan(7)
+  pool.run(61)
+  expect(loseAndReturn()).toHaveLength(1)
+})
+
+test('one of two balancers calls, and the other takes over when it dies', () => {
+  const pool = site(['b', 'a'])
+  expect(pool.run(100)).toEqual(['a 1s 2'])
+  pool.balancers.delete('a')
+  expect(pool.run(100)).toEqual(['b 100s 2'])
+})
+
+test('a balancer that comes waits for the call that is running', () => {
+  const pool = site(['b'], 20)
+  pool.run(5)
+  pool.balancers.set('a', new PoolCalls('web', 'a'))
+  expect(pool.run(100)).toEqual(['a 22s 2'])
+})
+
+test('after two failed calls another balancer takes over, and keeps the work while its command works', () => {
+  const pool = site(['a', 'b'], 3)
+  pool.broken = ['a']
+  expect(pool.run(1_000).map(call => call[0])).toEqual(['a', 'a', 'b'])
+  expect(pool.warning('a')).toMatchObject({ code: 'scale-command-failed', caller: 'b' })
+  pool.run(3_600)
+  expect(pool.warning('a')).toBeUndefined()
+})
+
+test('if all commands fail, the balancers take turns with growing pauses, until one works', () => {
+  const pool = site(['a', 'b'], 3)
+  pool.broken = ['a', 'b']
+  expect(pool.run(3_600).length).toBeLessThan(40)
+  pool.broken = ['a']
+  expect(pool.run(1_000).at(-1)).toMatch(/^b/)
+  expect([pool.run(1_000), pool.warning('b')]).toEqual([[], undefined])
+})

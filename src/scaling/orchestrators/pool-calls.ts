@@ -1,0 +1,107 @@
+import type { Caller } from '../../cluster/index.ts'
+import type { Warning } from '../../messages/index.ts'
+import { CallSchedule } from './call-schedule.ts'
+
+/** All that a balancer knows about one pool at one moment. */
+export interface PoolView {
+  /** The number in force. */
+  readonly number: number
+  /** The servers that are not missing. */
+  readonly servers: number
+  /** The other alive balancers that can call the pool's orchestrator. */
+  readonly others: readonly Caller[]
+}
+
+/** After this many failed calls in a row, it is the turn of another balancer. */
+const FAILURES_PER_RANK = 2
+/** A new caller waits until the others have heard of it, and it has heard of their last call. */
+const TAKEOVER_MS = 1_000
+/** Machines can take this long to start. */
+const MISSING_MS_MAX = 300_000
+/** A balancer that no longer calls cannot see that its command works again. So its warning ends by itself. */
+const OLD_FAILURE_MS = 3_600_000
+
+/** Decides whether this balancer calls the orchestrator of a pool now. Pure. */
+export class PoolCalls {
+  readonly #pool: string
+  readonly #self: string
+  #schedule = new CallSchedule()
+  #view: PoolView = { number: 0, servers: 0, others: [] }
+  #failures = 0
+  #lastFailure:
+    | { readonly replicas: number; readonly problem: string; readonly atMs: number }
+    | undefined
+  #isCalling = false
+  #callerSinceMs: number | undefined
+  #missingSinceMs: number | undefined
+
+  constructor(pool: string, self: string) {
+    this.#pool = pool
+    this.#self = self
+  }
+
+  /** This balancer, as the others must see it. */
+  get own(): Caller {
+    const rank = Math.floor(this.#failures / FAILURES_PER_RANK)
+    // A single balancer need not gossip each call.
+    return { name: this.#self, rank, isCalling: this.#isCalling && this.#view.others.length > 0 }
+  }
+
+  /** @returns true if a call with `view.number` must begin now. Then `ended` must follow */
+  decide(view: PoolView, nowMs: number): boolean {
+    this.#view = view
+    this.#schedule.observe(view.number, view.servers, nowMs)
+    this.#missingSinceMs = view.servers < view.number ? (this.#missingSinceMs ?? nowMs) : undefined
+    if (this.#isCalling) return false
+    const caller = this.#caller()
+    if (caller.name !== this.#self || view.others.some(({ isCalling }) => isCalling)) {
+      // Old failures must not keep this balancer from its turn when the other one begins to fail.
+      if (caller.rank === 0) this.#failures = Math.min(this.#failures, FAILURES_PER_RANK)
+      this.#callerSinceMs = undefined
+      this.#schedule.forgetSuccess()
+      return false
+    }
+    this.#callerSinceMs ??= nowMs
+    if (view.others.length > 0 && nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
+    if (!this.#schedule.isDue(nowMs)) return false
+    this.#schedule.began()
+    this.#isCalling = true
+    return true
+  }
+
+  /** @param problem undefined if the call has succeeded */
+  ended(replicas: number, problem: string | undefined, nowMs: number): void {
+    this.#isCalling = false
+    this.#schedule.ended(replicas, problem === undefined, nowMs)
+    this.#failures = problem === undefined ? 0 : this.#failures + 1
+    this.#lastFailure = problem === undefined ? undefined : { replicas, problem, atMs: nowMs }
+  }
+
+  /** The operator has changed the command. The new one is called at once. */
+  reset(): void {
+    this.#failures = 0
+    this.#lastFailure = undefined
+    this.#callerSinceMs = undefined
+    this.#schedule = new CallSchedule()
+  }
+
+  warning(nowMs: number): Warning | undefined {
+    const about = { pool: this.#pool, caller: this.#caller().name }
+    if (this.#lastFailure !== undefined && nowMs - this.#lastFailure.atMs < OLD_FAILURE_MS) {
+      const { replicas, problem } = this.#lastFailure
+      return { code: 'scale-command-failed', ...about, replicas, problem }
+    }
+    const forMs = nowMs - (this.#missingSinceMs ?? nowMs)
+    if (forMs < MISSING_MS_MAX) return undefined
+    const { number: replicas, servers } = this.#view
+    return { code: 'scale-servers-missing', ...about, replicas, servers, forMs }
+  }
+
+  #caller(): Caller {
+    const isBefore = (a: Caller, b: Caller) => (a.rank === b.rank ? a.name < b.name : a.rank < b.rank)
+    return this.#view.others.reduce(
+      (first, other) => (isBefore(other, first) ? other : first),
+      this.own,
+    )
+  }
+}

@@ -1,0 +1,189 @@
+/** `balancer.pools.web.scale.command`: a shell script starts and stops real agents with a server each. */
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { MUSTER } from '../../lab/harness/programs.ts'
+import {
+  linesOf,
+  loadOn,
+  PATIENT_CHECK,
+  readyIn,
+  Tier,
+  type TierAgent,
+  untilReady,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
+import { apiRequest } from '../../src/api/index.ts'
+
+/** Its argument names the caller. The files `hang` and `broken-CALLER` make it fail. */
+const SCRIPT = `cd "$(dirname "$0")"
+echo "$1 $SCALE_REPLICAS" >>calls
+env >variables
+[ ! -e hang ] || { echo 'the cloud is thinking'; sleep 600; }
+[ ! -e "broken-$1" ] || { echo 'no such group'; exit 3; }
+for n in 1 2 3 4; do
+  if [ $n -le $SCALE_REPLICAS ]; then
+    flock -n $n.lock sh -c "echo \\$$ >$n.pid; exec ${process.execPath} ${MUSTER} agent -f $n.yaml" >>$n.log 2>&1 &
+  elif ! flock -n $n.lock true; then
+    kill $(cat $n.pid)
+  fi
+done
+`
+
+/** The servers `web-1` to `web-4` are on the hosts 11 to 14. Balancer `lb-N` is on host N. */
+async function openSite(servers: number) {
+  const tier = await Tier.open()
+  const path = (name: string) => join(tier.directory, name)
+  const cluster = (host: number) => ({
+    bind: tier.gossip(host),
+    join: [tier.gossip(1), tier.gossip(2)],
+  })
+  writeFileSync(path('scale.sh'), SCRIPT)
+  for (const n of [1, 2, 3, 4]) {
+    const places = {
+      state_dir: path(`${n}s`),
+      run_dir: path(`${n}r`),
+      api: { socket: path(`${n}.sock`) },
+    }
+    const services = tier.services(`web-${n}`, 10 + n)
+    const config = { node: { name: `web-${n}` }, cluster: cluster(10 + n), services, ...places }
+    writeFileSync(path(`${n}.yaml`), JSON.stringify(config))
+  }
+  await tier.exec('env', `SCALE_REPLICAS=${servers}`, 'sh', path('scale.sh'), 'operator')
+  return {
+    tier,
+    path,
+    calls: () => linesOf(path('calls')).slice(1),
+    balancer(host: number, limits: object, env: Record<string, string> = {}) {
+      const name = `lb-${host}`
+      const scale = { concurrency: 100, command: `sh ${path('scale.sh')} ${name}`, ...limits }
+      const balancer = {
+        stats: false,
+        frontends: { http: { bind: `${tier.ip(host)}:${tier.ports.site}`, pool: 'web' } },
+        pools: { web: { check: PATIENT_CHECK, scale } },
+      }
+      return tier.muster(name, host, { cluster: cluster(host), balancer }, env)
+    },
+    /** Kills an agent together with its server. */
+    async kill(n: number) {
+      const { services } = await apiRequest(path(`${n}.sock`), 'GET /v1/status')
+      await tier.signal(Number(readFileSync(path(`${n}.pid`), 'utf8')), 'KILL')
+      for (const { pid } of services) if (pid !== undefined) await tier.signal(pid, 'KILL')
+    },
+    [Symbol.asyncDispose]: () => tier[Symbol.asyncDispose](),
+  }
+}
+
+async function warningsOf(agent: TierAgent): Promise<string> {
+  return JSON.stringify((await agent.status()).warnings)
+}
+
+async function change(tier: Tier, agent: TierAgent, from: string, to: string): Promise<void> {
+  const file = join(agent.directory, 'muster.yaml')
+  writeFileSync(file, readFileSync(file, 'utf8').replace(from, to))
+  await tier.ask(agent, 'apply')
+}
+
+test('a command brings a pool to its minimum, and brings back servers that were killed', async () => {
+  await using site = await openSite(1)
+  const lb = site.balancer(
+    1,
+    { min: 2, max: 4 },
+    { MUSTER_CLUSTER_BALANCER_KEY: `${'k'.repeat(42)}g=` },
+  )
+  await untilReady(lb, ['web-1', 'web-2'])
+  const before = site.calls().length
+
+  await Promise.all([site.kill(1), site.kill(2)])
+
+  await until(() => site.calls().length > before)
+  await untilReady(lb, ['web-1', 'web-2'])
+  expect(new Set(site.calls())).toEqual(new Set(['lb-1 2']))
+  expect(await site.tier.ask(lb, 'history')).toMatch(/scale\.command +done .* scale web 2 /)
+  expect(readFileSync(site.path('variables'), 'utf8')).not.toContain('kkkk')
+})
+
+test('a balancer keeps the servers that it finds, also after a restart; their way down loses no request', {
+  tags: 'long',
+}, async () => {
+  await using site = await openSite(3)
+  const { tier } = site
+  for (const n of [1, 2, 3])
+    await eventually(
+      () => apiRequest(site.path(`${n}.sock`), 'GET /v1/status'),
+      ({ services }) => services[0]?.state === 'ready',
+    )
+  const first = site.balancer(1, { min: 1, max: 4, down_after: '9m' })
+  await untilReady(first, ['web-1', 'web-2', 'web-3'])
+  await until(() => site.calls().length > 0)
+  await tier.signal('lb-1', 'TERM')
+  await first.process.exited
+  await Promise.all([1, 2, 3].map(n => site.kill(n)))
+  const lb = tier.startAgain('lb-1', 1)
+  await untilReady(lb, ['web-1', 'web-2', 'web-3'])
+  expect(new Set(site.calls())).toEqual(new Set(['lb-1 3']))
+
+  await using load = loadOn(tier, { url: `http://${tier.ip(1)}:${tier.ports.site}/` })
+  await load.untilServed('web-3')
+  await change(tier, lb, '"9m"', '"1s"')
+  await untilReady(lb, ['web-1'])
+  for (const n of [2, 3]) await tier.exec('flock', site.path(`${n}.lock`), 'true')
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+})
+
+test('one of two balancers calls; the other takes over when its command fails, or when it dies', {
+  tags: 'long',
+}, async () => {
+  await using site = await openSite(1)
+  const { tier } = site
+  const first = site.balancer(1, { min: 1, max: 4 })
+  await until(() => site.calls().length > 0)
+  const second = site.balancer(2, { min: 2, max: 4 })
+  await untilReady(second, ['web-1', 'web-2'])
+  expect(new Set(site.calls())).toEqual(new Set(['lb-1 1', 'lb-1 2']))
+
+  writeFileSync(site.path('broken-lb-1'), '')
+  await change(tier, second, '"min": 2', '"min": 3')
+  await untilReady(second, ['web-1', 'web-2', 'web-3'])
+  expect(
+    site
+      .calls()
+      .filter(call => call.endsWith('3'))
+      .slice(0, 3),
+  ).toEqual(['lb-1 3', 'lb-1 3', 'lb-2 3'])
+  expect(await warningsOf(first)).toMatch(/exit status 3.*no such group.*lb-2 makes the next call/)
+
+  rmSync(site.path('broken-lb-1'))
+  await tier.signal('lb-2', 'KILL')
+  await until(() => site.calls().at(-1)?.startsWith('lb-1') === true)
+  await eventually(
+    () => warningsOf(first),
+    warnings => !warnings.includes('scale.command'),
+  )
+  expect(site.calls().at(-1), "the dead balancer's min no longer counts").toMatch(/^lb-1 [123]$/)
+})
+
+test('a forged number stays within max, a drained server is not missing, and a command that hangs is killed', {
+  tags: 'long',
+}, async () => {
+  await using site = await openSite(1)
+  const { tier } = site
+  const lb = site.balancer(1, { min: 1, max: 2, timeout: '5s' })
+  await until(() => site.calls().length > 0)
+  const forged = { role: 'balancer', 'muster.wanted': 'web:900' }
+  tier.muster('forger', 5, { node: { tags: forged }, cluster: { join: [tier.gossip(1)] } })
+  await untilReady(lb, ['web-1', 'web-2'])
+  expect(site.calls().at(-1)).toBe('lb-1 2')
+
+  await tier.signal('forger', 'TERM')
+  await tier.ask(lb, 'drain', 'web-2')
+  writeFileSync(site.path('hang'), '')
+  await change(tier, lb, '"5s"', '"1s"')
+  await eventually(
+    () => warningsOf(lb),
+    warnings => /killed after 1 s.*the cloud is thinking/.test(warnings),
+  )
+  expect(await readyIn(lb)).toEqual(['web-1'])
+  expect(await tier.ask(lb, 'history')).toMatch(/killed after .* scale web 2 +the pool had 2/)
+})
