@@ -194,7 +194,7 @@ export class Hosts implements TierHosts {
       ...CABLES.flatMap(cable =>
         neighbours.map(
           other =>
-            `ip neigh add ${this.ip(other)} lladdr ${macOf(cable, other)} dev ${cable} nud permanent`,
+            `ip neigh replace ${this.ip(other)} lladdr ${macOf(cable, other)} dev ${cable} nud permanent`,
         ),
       ),
     ]
