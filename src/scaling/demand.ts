@@ -20,7 +20,7 @@ export interface Demand {
 
 /** Why `wanted` is what it is. */
 export type DemandReason =
-  /** `wanted` is `need`, rounded up. */
+  /** `wanted` is `need`, rounded up. Or it is one more, while `need` is less than 5 % below a whole number. */
   | { readonly code: 'traffic' }
   /** `min` and `max` are equal. */
   | { readonly code: 'fixed' }

@@ -196,6 +196,7 @@ export class ScalingRule {
     if (need > max) return { code: 'max' }
     if (this.#wanted === Math.ceil(need)) return { code: 'traffic' }
     if (this.#wanted === min) return { code: 'min' }
+    if (this.#wanted <= Math.ceil(need * FALL_MARGIN)) return { code: 'traffic' }
     const agoMs = this.#peaks.ageMsOf(this.#wanted)
     return { code: 'earlier-peak', agoMs, fallsInMs: Math.max(0, downAfterMs - agoMs) }
   }

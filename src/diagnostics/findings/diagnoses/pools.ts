@@ -72,8 +72,8 @@ export const POOL_DIAGNOSES = {
   'upload-timed-out': { severity: 'wished', sentence: warningSentence },
   'answer-timed-out': { severity: 'wished', sentence: warningSentence },
   'answer-refused': { severity: 'wished', sentence: warningSentence },
-  'scale-conflict': { severity: 'wished', sentence: warningSentence },
-  'hold-too-short': { severity: 'wished', sentence: warningSentence },
+  'scale-conflict': { severity: 'wished', isNotice: true, sentence: warningSentence },
+  'hold-too-short': { severity: 'wished', isNotice: true, sentence: warningSentence },
   'unlisted-proxy': { severity: 'wished', sentence: warningSentence },
 } satisfies Record<string, Diagnosis>
 

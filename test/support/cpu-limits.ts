@@ -1,0 +1,54 @@
+/** Limits the processor time of test programs, with cgroups of version 1 or 2. Needs root. */
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+const IS_VERSION_1 = existsSync('/sys/fs/cgroup/cpu/cpu.cfs_quota_us')
+const ROOT = IS_VERSION_1 ? '/sys/fs/cgroup/cpu' : '/sys/fs/cgroup'
+const QUOTA_FILE = IS_VERSION_1 ? 'cpu.cfs_quota_us' : 'cpu.max'
+const PERIOD_US = 100_000
+const PREFIX = 'muster-test-'
+/** An older cgroup is from a test that has crashed. */
+const LEFTOVER_MS = 3_600_000
+
+export class CpuLimits implements Disposable {
+  readonly #directory: string
+
+  constructor() {
+    for (const name of readdirSync(ROOT).filter(name => name.startsWith(PREFIX)))
+      if (Date.now() - Number.parseInt(name.slice(PREFIX.length), 10) > LEFTOVER_MS) remove(join(ROOT, name))
+    this.#directory = mkdtempSync(join(ROOT, `${PREFIX}${Date.now()}-`))
+    if (!IS_VERSION_1) writeFileSync(join(this.#directory, 'cgroup.subtree_control'), '+cpu')
+  }
+
+  /** Returns the first words of a command. Each process that starts with them gets its own limit. */
+  each(cores: number): string[] {
+    return entering(this.#directory, `echo ${cores * PERIOD_US} > "$own/${QUOTA_FILE}"`)
+  }
+
+  /** The same, but all share one limit, as on a small host. No process has a limit of its own. */
+  shared(cores: number): string[] {
+    const host = join(this.#directory, `host-${readdirSync(this.#directory).length}`)
+    mkdirSync(host)
+    writeFileSync(join(host, QUOTA_FILE), String(cores * PERIOD_US))
+    return entering(host, 'true')
+  }
+
+  [Symbol.dispose](): void {
+    remove(this.#directory)
+  }
+}
+
+function entering(parent: string, setLimit: string): string[] {
+  const script = `own=$(mktemp -d ${parent}/XXXXXX) && ${setLimit} && echo 0 > "$own/cgroup.procs" && exec "$@"`
+  return ['sh', '-c', script, 'sh']
+}
+
+function remove(cgroup: string): void {
+  try {
+    for (const entry of readdirSync(cgroup, { withFileTypes: true }))
+      if (entry.isDirectory()) remove(join(cgroup, entry.name))
+    rmdirSync(cgroup)
+  } catch {
+    // A process is still ending. A later test removes the cgroup.
+  }
+}
