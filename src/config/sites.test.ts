@@ -156,6 +156,7 @@ test.each([
     '{ frontends: { a: { bind: ":80", pool: w } }, pools: { w: { mode: tcp, sticky: cookie } } }',
     'takes source only',
   ],
+  ['{ pools: { w: { scale: { min: 1, max: 2, command: x } } } }', 'needs "concurrency"'],
   ['{ pools: { w: { mode: tcp, hold: { time: 3s } } } }', 'no requests that could wait'],
   ['{ pools: { w: { balance: roundrobbin } } }', 'takes leastconn, roundrobin, '],
   ['{ pools: { w: { mode: tcp, balance: "hdr(x)" } } }', 'mode tcp cannot see requests'],

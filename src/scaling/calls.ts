@@ -23,6 +23,7 @@ export interface Counts {
   readonly good: number
   readonly failed: number
   readonly inFlight: number
+  readonly excess: number
   readonly queued: number
   readonly tunnels: number
 }
@@ -38,6 +39,7 @@ const poolCounts = row<PoolCounts>({
   good: decimal,
   failed: decimal,
   inFlight: count(),
+  excess: count(),
   queued: count(),
   tunnels: count(),
 })
@@ -83,5 +85,5 @@ export const USAGE_CALL: Call<UsageRequest, Usage> = {
   name: 'usage',
   request: usageRequest,
   answer: usage,
-  timeoutMs: 1_000,
+  timeoutMs: 2_000,
 }

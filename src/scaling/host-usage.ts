@@ -79,9 +79,10 @@ export class HostUsage implements Disposable {
     const now = await this.#sample(serving, before)
     this.#samples.set(service, now)
     const elapsedMs = now.atMs - (before?.atMs ?? now.atMs)
+    // Containers that this agent cannot see count as idle. Then `doctor` asks for `concurrency`.
     const loads = [...now.replicas].flatMap(([id, replica]) => {
       const earlier = before?.replicas.get(id)?.times
-      const isKnown = earlier !== undefined && elapsedMs <= SAMPLE_AGE_MS_MAX && replica.pids.length > 0
+      const isKnown = earlier !== undefined && elapsedMs <= SAMPLE_AGE_MS_MAX
       return isKnown ? loadOf(replica, earlier, elapsedMs) : []
     })
     const backlogs = (withBacklog ? serving : []).map(({ instance, spec, endpoint }) => {

@@ -3,6 +3,7 @@ import type { Warning } from '../messages/index.ts'
 import { DOWN_AFTER_MS, type Share } from '../placement/index.ts'
 import type { Counts, Usage, UsageRequest } from './calls.ts'
 import type { Demand } from './demand.ts'
+import type { OwnCounts } from './pool-counter.ts'
 import { type Advice, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 
@@ -27,7 +28,8 @@ export class PoolScaler {
   #askedAt = Number.NEGATIVE_INFINITY
   #isCrowded = false
   readonly #otherCounts = new Map<string, { readonly counts: Counts; readonly at: number }>()
-  #usage: { readonly byHost: ReadonlyMap<string, Usage>; readonly at: number } | undefined
+  /** The last answer of each host. */
+  readonly #usages = new Map<string, { readonly usage: Usage; readonly at: number }>()
   /** The members whose number has been taken over. */
   #known: ReadonlySet<string> = new Set()
   /** Defined from the end of a sleep until the first replica serves. */
@@ -41,6 +43,10 @@ export class PoolScaler {
 
   demand(): Demand | undefined {
     return this.#advice && { pool: this.pool.name, service: this.pool.service, ...this.#advice }
+  }
+
+  concurrency(): number | undefined {
+    return this.#settings().concurrency
   }
 
   /** @param holdMs how long a request can wait for a server */
@@ -80,32 +86,34 @@ export class PoolScaler {
   }
 
   hearUsage(byHost: ReadonlyMap<string, Usage>): void {
-    if (byHost.size > 0) this.#usage = { byHost, at: this.#seconds }
+    const { shares } = this.pool
+    for (const [host, usage] of byHost) this.#usages.set(host, { usage, at: this.#seconds })
+    // While no host lives, the last settings stay.
+    for (const host of this.#usages.keys())
+      if (shares.size > 0 && !shares.has(host)) this.#usages.delete(host)
   }
 
   /** Returns the question for the hosts, if it is time for one. */
   nextQuestion(): UsageRequest | undefined {
     const { service } = this.pool
-    const isQuiet = this.#usage !== undefined && this.#seconds - this.#usedAt > QUIET_SECONDS
+    const isQuiet = this.#usages.size > 0 && this.#seconds - this.#usedAt > QUIET_SECONDS
     const isDue = this.#seconds - this.#askedAt >= (isQuiet ? ASK_SECONDS.quiet : ASK_SECONDS.busy)
     if (service === undefined || !isDue) return undefined
     this.#askedAt = this.#seconds
-    return { service, withBacklog: this.#isCrowded && this.#settings().concurrency === undefined }
+    return { service, withBacklog: this.#isCrowded && this.concurrency() === undefined }
   }
 
   /** Lets one second pass. */
-  step(own: Counts & { ready: number }, state: { isDeploying: boolean }): void {
+  step(own: OwnCounts, state: { isDeploying: boolean }): void {
     this.#seconds++
     const { ready } = own
     const counts = this.#withOthers(own)
     if (isUsed(counts)) this.#usedAt = this.#seconds
     if (counts.inFlight > ready) this.#isCrowded = true
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
-    const isFresh = this.#usage !== undefined && this.#seconds - this.#usage.at <= USAGE_SECONDS_MAX
-    const { backlog, ...processors } = processorsOf(
-      isFresh ? this.#usage?.byHost : undefined,
-      this.pool.shares,
-    )
+    const fresh = [...this.#usages].filter(([, { at }]) => this.#seconds - at <= USAGE_SECONDS_MAX)
+    const byHost = new Map(fresh.map(([host, { usage }]) => [host, usage]))
+    const { backlog, ...processors } = processorsOf(byHost, this.pool.shares)
     const second = {
       ...counts,
       ...processors,
@@ -136,6 +144,7 @@ export class PoolScaler {
       good: sumOf(all, 'good'),
       failed: sumOf(all, 'failed'),
       inFlight: sumOf(all, 'inFlight'),
+      excess: sumOf(all, 'excess'),
       queued: sumOf(all, 'queued'),
       tunnels: sumOf(all, 'tunnels'),
     }
@@ -144,7 +153,7 @@ export class PoolScaler {
   /** If hosts differ, the setting counts that gives more replicas. */
   #settings() {
     const { min, max, settings } = this.pool
-    const answers = [...(this.#usage?.byHost.values() ?? [])]
+    const answers = [...this.#usages.values()].map(({ usage }) => usage)
     const downAfterMs =
       answers.length > 0 ? Math.max(...answers.map(usage => usage.downAfterMs)) : DOWN_AFTER_MS
     const [concurrency] = answers.flatMap(usage => usage.concurrency ?? []).sort((a, b) => a - b)
@@ -156,7 +165,7 @@ export class PoolScaler {
     }
   }
 
-  #watchStart({ ready, failed }: Counts & { ready: number }): void {
+  #watchStart({ ready, failed }: OwnCounts): void {
     if (this.#waking === undefined) return
     this.#waking.hasFailed ||= failed > 0
     if (ready > 0)
@@ -171,7 +180,7 @@ export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): bo
 
 /** Adds up the answers of the hosts. The replicas of a silent host count like the others. */
 function processorsOf(
-  byHost: ReadonlyMap<string, Usage> = new Map(),
+  byHost: ReadonlyMap<string, Usage>,
   shares: ReadonlyMap<string, Share>,
 ): Pick<Second, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
   const answers = [...byHost.values()]

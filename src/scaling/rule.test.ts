@@ -34,7 +34,13 @@ class Site {
 
   constructor(kind: 'node' | 'workers', settings: Partial<RuleSettings> = {}, replicas = 5) {
     this.#hasWorkers = kind === 'workers'
-    this.settings = { min: 2, max: 40, downAfterMs: 600_000, concurrency: this.#hasWorkers ? 4 : undefined, ...settings }
+    this.settings = {
+      min: 2,
+      max: 40,
+      downAfterMs: 600_000,
+      concurrency: this.#hasWorkers ? 4 : undefined,
+      ...settings,
+    }
     this.#ages = Array<number>(replicas).fill(1_000)
     this.rule.raiseTo(replicas)
   }
@@ -44,7 +50,10 @@ class Site {
     return Array.from({ length: seconds }, () => {
       this.advice = this.rule.step({ ...this.#serve(), ...this.more }, this.settings)
       const { wanted } = this.advice
-      this.#ages = Array.from({ length: wanted }, (_, index) => (this.#ages[index] ?? -START_SECONDS) + 1)
+      this.#ages = Array.from(
+        { length: wanted },
+        (_, index) => (this.#ages[index] ?? -START_SECONDS) + 1,
+      )
       return wanted
     })
   }
@@ -54,21 +63,31 @@ class Site {
     const cpuSeconds = this.#hasWorkers ? 0.005 : 0.05 * this.weight
     const seconds = 0.2 * this.database.slowness * (this.#hasWorkers ? this.weight : 1)
     const cores = this.hosts ? this.hosts.cores * Math.min(ready, this.hosts.count) : ready
-    const capacity = Math.min(Math.min(ready, cores) / cpuSeconds, this.#hasWorkers ? (4 * ready) / seconds : 1e9)
+    const capacity = Math.min(
+      Math.min(ready, cores) / cpuSeconds,
+      this.#hasWorkers ? (4 * ready) / seconds : 1e9,
+    )
     const answersMax = Math.min(capacity, this.database.answersMax)
     const visitors = this.clients === undefined ? this.rate * (0.9 + 0.2 * this.#random.float()) : 0
     const inLoop = Math.min(answersMax, (this.clients ?? 0) / seconds)
     const arrived = visitors + inLoop + (this.retries ? (2 / 3) * this.#failed : 0)
-    if (this.hasOnlyErrors) return { arrived, good: 0, failed: arrived, inFlight: 0, ready, cpu: 0.02 * ready }
+    if (this.hasOnlyErrors)
+      return { arrived, good: 0, failed: arrived, inFlight: 0, ready, cpu: 0.02 * ready }
     const good = Math.min(answersMax, this.#waiting + arrived)
-    this.#failed = Math.max(0, this.#waiting + arrived - good - TIMEOUT_SECONDS * Math.max(answersMax, arrived / 4))
+    this.#failed = Math.max(
+      0,
+      this.#waiting + arrived - good - TIMEOUT_SECONDS * Math.max(answersMax, arrived / 4),
+    )
     this.#waiting += arrived - good - this.#failed
     const inFlight = this.clients ?? this.#waiting + good * seconds
     const burning = this.#ages.filter(age => age >= 0 && age < this.burnSeconds).length
     const cpu = Math.min(ready, good * cpuSeconds + 0.02 * ready + burning)
     // The fuller the hosts are, the longer each replica waits for its turn.
-    const cpuWait = this.hosts ? Math.max(0, (ready - cpu) * Math.min(1, (good * cpuSeconds) / cores) ** 2) : 0
-    const areHostsBusy = this.hosts !== undefined && ready >= this.hosts.count && cpuWait >= 0.25 * ready
+    const cpuWait = this.hosts
+      ? Math.max(0, (ready - cpu) * Math.min(1, (good * cpuSeconds) / cores) ** 2)
+      : 0
+    const areHostsBusy =
+      this.hosts !== undefined && ready >= this.hosts.count && cpuWait >= 0.25 * ready
     return { arrived, good, failed: this.#failed, inFlight, ready, cpu, cpuWait, areHostsBusy }
   }
 }
@@ -81,7 +100,8 @@ function settled(kind: 'node' | 'workers', settings: Partial<RuleSettings> = {})
 }
 
 const highest = (numbers: number[]) => Math.max(...numbers)
-const changesIn = (numbers: number[]) => numbers.filter((number, index) => index > 0 && number !== numbers[index - 1]).length
+const changesIn = (numbers: number[]) =>
+  numbers.filter((number, index) => index > 0 && number !== numbers[index - 1]).length
 
 describe.each(['node', 'workers'] as const)('%s', kind => {
   test('steady traffic causes no change, whatever its rate', () => {
@@ -161,6 +181,12 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
   })
 })
 
+test('a queue that is stuck on old replicas does not make the idle ones look full', () => {
+  const site = settled('workers')
+  site.more = { inFlight: 300, excess: 284 }
+  expect(new Set(site.run(60))).toEqual(new Set([5]))
+})
+
 test('the advice says so when more replicas have not helped', () => {
   const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 60 } })
   site.run(120)
@@ -188,21 +214,29 @@ test('replicas on busy hosts spread to the other hosts, and stay there', () => {
   expect(changesIn(numbers)).toBeLessThanOrEqual(1)
 })
 
-test.each([50, 58, 62, 90])('replicas do not run away when all hosts are busy, at %i requests/s', rate => {
-  const site = Object.assign(new Site('node', {}, 3), { rate, hosts: { count: 3, cores: 1 } })
-  expect(highest(site.run(3_600))).toBeLessThanOrEqual(12)
-  if (rate > 60) expect(site.advice.troubles).toEqual(['hosts-busy'])
-})
+test.each([50, 58, 62, 90])(
+  'replicas do not run away when all hosts are busy, at %i requests/s',
+  rate => {
+    const site = Object.assign(new Site('node', {}, 3), { rate, hosts: { count: 3, cores: 1 } })
+    expect(highest(site.run(3_600))).toBeLessThanOrEqual(12)
+    if (rate > 60) expect(site.advice.troubles).toEqual(['hosts-busy'])
+  },
+)
 
 describe('with min: 0', () => {
   const settings = { min: 0, max: 20, downAfterMs: 600_000, concurrency: undefined }
   const quiet = { arrived: 0, good: 0, failed: 0, inFlight: 0, ready: 1, cpu: 0.2 }
   const run = (rule: ScalingRule, seconds: number, second: (index: number) => Partial<Second>) =>
-    Array.from({ length: seconds }, (_, index) => rule.step({ ...quiet, ...second(index) }, settings).wanted)
+    Array.from(
+      { length: seconds },
+      (_, index) => rule.step({ ...quiet, ...second(index) }, settings).wanted,
+    )
 
   test('one request a minute keeps one replica, and so does a WebSocket', () => {
     const rule = new ScalingRule()
-    expect(new Set(run(rule, 1_800, index => (index % 60 === 0 ? { arrived: 1, good: 1 } : {})))).toEqual(new Set([1]))
+    expect(
+      new Set(run(rule, 1_800, index => (index % 60 === 0 ? { arrived: 1, good: 1 } : {}))),
+    ).toEqual(new Set([1]))
     expect(new Set(run(rule, 1_800, () => ({ tunnels: 1 })))).toEqual(new Set([1]))
     expect(run(rule, 601, () => ({})).slice(-2)).toEqual([1, 0])
   })

@@ -22,6 +22,11 @@ export interface Second {
   readonly failed: number
   /** Requests without a complete answer, also those that wait. Without tunnels. */
   readonly inFlight: number
+  /**
+   * The part of `inFlight` that is above `concurrency` on its replica. Default 0. After a surge, the old
+   * replicas keep their long queues while new ones idle. That must not look as if all were full.
+   */
+  readonly excess?: number
   /** Requests that are known to wait for a busy replica. Default 0. */
   readonly queued?: number
   /** Open WebSockets. They cost nothing, but keep the last replica. Default 0. */
@@ -56,7 +61,8 @@ const IDLE_SHARE = 0.7
 const TRIAL = { growthMax: 2, gainMin: 1.5 }
 const WAIT_SECONDS = 10
 
-type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'cpu' | 'busy', number>
+/** `busy` is in replicas. `idle` is 1 if the processors are known to have time to spare, else 0. */
+type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'busy' | 'idle', number>
 
 /** Counters cannot tell heavier requests from a full database. One doubling can. */
 interface Trial {
@@ -112,7 +118,7 @@ export class ScalingRule {
     this.#wanted = Math.min(max, Math.max(min, inUse, rise, kept))
 
     this.#waitSeconds = this.#doRequestsWait(mean, second, settings) ? this.#waitSeconds + 1 : 0
-    const troubles = this.#troubles(mean, second, settings, isFull)
+    const troubles = this.#troubles(second, settings, isFull)
     const held = isDeploying ? 'deploy' : isFailing ? 'failing' : undefined
     const reason = this.#reason(Math.max(need, inUse), settings, held, troubles)
     const figures = { need, ready: second.ready, requestsPerSecond: mean.arrived }
@@ -173,9 +179,9 @@ export class ScalingRule {
     return isCrowded && (isLimitKnown || this.#pileStart !== undefined)
   }
 
-  #troubles(mean: Sample, second: Second, settings: RuleSettings, isFull: boolean): DemandTrouble[] {
+  #troubles(second: Second, settings: RuleSettings, isFull: boolean): DemandTrouble[] {
     const doWait = this.#waitSeconds >= WAIT_SECONDS
-    const isIdle = mean.cpu < IDLE_SHARE * mean.ready
+    const isIdle = meanOf(this.#samples, WAIT_SECONDS).idle === 1
     if (settings.min === settings.max) return []
     if (doWait && second.areHostsBusy === true) return ['hosts-busy']
     if (isFull && (this.#trial?.secondsInVain ?? 0) >= FULL_SECONDS) return ['no-help']
@@ -205,8 +211,10 @@ export class ScalingRule {
 function sampleOf(second: Second, { concurrency }: RuleSettings): Sample {
   const { arrived, good, failed, inFlight, ready } = second
   const cpu = (second.cpu ?? 0) + (second.cpuWait ?? 0)
-  const busy = Math.min(ready, Math.max(cpu, concurrency === undefined ? 0 : inFlight / concurrency))
-  return { arrived, good, failed, inFlight, ready, cpu, busy }
+  const working = Math.max(0, inFlight - (second.excess ?? 0))
+  const busy = Math.min(ready, Math.max(cpu, concurrency === undefined ? 0 : working / concurrency))
+  const idle = second.cpu !== undefined && cpu < IDLE_SHARE * ready ? 1 : 0
+  return { arrived, good, failed, inFlight, ready, busy, idle }
 }
 
 function meanOf(samples: readonly Sample[], seconds: number): Sample {
@@ -218,7 +226,7 @@ function meanOf(samples: readonly Sample[], seconds: number): Sample {
     failed: mean('failed'),
     inFlight: mean('inFlight'),
     ready: mean('ready'),
-    cpu: mean('cpu'),
+    idle: mean('idle'),
     busy: mean('busy'),
   }
 }

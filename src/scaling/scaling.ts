@@ -148,8 +148,12 @@ export class Scaling {
   }
 
   async #runSecond(): Promise<void> {
-    const modes = new Map([...this.#scalers].map(([name, { pool }]) => [name, pool.settings.mode]))
-    const counts = await this.#counter.read(modes)
+    const pools = [...this.#scalers].map(([name, scaler]) => ({
+      name,
+      mode: scaler.pool.settings.mode,
+      concurrency: scaler.concurrency(),
+    }))
+    const counts = await this.#counter.read(pools)
     if (this.#isStopped) return
     for (const [name, own] of counts) {
       const scaler = this.#scalers.get(name)
@@ -167,9 +171,7 @@ export class Scaling {
     if (request === undefined) return
     this.#deps.peers
       .askHosts(USAGE_CALL, request.service, request)
-      .then(answers =>
-        scaler.hearUsage(new Map([...answers].filter(([host]) => scaler.pool.shares.has(host)))),
-      )
+      .then(answers => scaler.hearUsage(answers))
       .catch(() => undefined) // gossip has stopped
   }
 

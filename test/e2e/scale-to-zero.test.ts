@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { ask, PATIENT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { wantedOn } from '../support/wanted.ts'
 
 const PATIENT = { check: PATIENT_CHECK, hold: { time: '50s' }, timeouts: { server: '60s' } }
 
@@ -21,7 +21,7 @@ test('no request is lost that comes while the last replica stops', { tags: 'long
   await using tier = await Tier.open()
   const { balancer, host } = await startSleeping(tier, PATIENT)
   const moments = [
-    async () => (await wantedOn(balancer)) === 'web:0',
+    async () => (await wantedOn(balancer, 'web')) === 0,
     async () => (await replicasOn(host)).every(state => state !== 'ready'),
     async () => (await replicasOn(host)).length === 0,
   ]
@@ -47,10 +47,10 @@ test('an open WebSocket keeps the last replica, also across a reload', { tags: '
     await fetch(`${tier.site}other`, { signal: AbortSignal.timeout(1_500) }).catch(() => undefined)
     for (const number of [1, 0])
       await eventually(
-        () => wantedOn(balancer),
-        wanted => wanted?.includes(`other:${number}`) === true,
+        () => wantedOn(balancer, 'other'),
+        wanted => wanted === number,
       )
-    expect(await wantedOn(balancer)).toContain('web:1')
+    expect(await wantedOn(balancer, 'web')).toBe(1)
   }
   await outlastOther()
   const file = `${balancer.directory}/muster.yaml`
@@ -95,15 +95,10 @@ async function startSleeping(tier: Tier, web: object, otherPools: object = {}) {
     services: { web: service },
   })
   await eventually(
-    () => wantedOn(balancer),
-    wanted => wanted?.includes('web:0') === true,
+    () => wantedOn(balancer, 'web'),
+    wanted => wanted === 0,
   )
   return { balancer, host }
-}
-
-async function wantedOn({ socket, name }: TierAgent): Promise<string | undefined> {
-  const { members } = await apiRequest(socket, 'GET /v1/members')
-  return members.find(member => member.name === name)?.tags['muster.wanted']
 }
 
 async function replicasOn(host: TierAgent): Promise<string[]> {

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { loadOn, readyIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
 import { CpuLimits } from '../support/cpu-limits.ts'
+import { wantedOn } from '../support/wanted.ts'
 
 const APPS = join(import.meta.dirname, '../fixtures/scaling')
 const NODE = [process.execPath, join(APPS, 'app.mjs')]
@@ -27,7 +27,7 @@ test('Node with a tenth of a core for each replica follows its traffic', async (
 test('gunicorn with workers and concurrency follows its traffic', async () => {
   await using tier = await Tier.open()
   const scale = { ...SCALE, concurrency: 2 }
-  await followsTraffic(await Site.start(tier, 'gunicorn', [GUNICORN, GUNICORN], scale), 7)
+  await followsTraffic(await Site.start(tier, 'gunicorn', [GUNICORN, GUNICORN], scale), 3)
 })
 
 test('doctor names concurrency when requests wait inside gunicorn', async () => {
@@ -53,8 +53,11 @@ test('replicas on busy hosts spread while other hosts can help, and do not run a
 async function followsTraffic(site: Site, ratePerSecond: number): Promise<void> {
   await using load = loadOn(site.tier, { ratePerSecond, timeoutMs: 60_000 })
   expect(await site.untilSteady(() => true)).toBe(2)
-  load.rateFactor = 8
-  site.note('traffic × 8')
+  for (const factor of [2, 4, 8]) {
+    load.rateFactor = factor
+    site.note(`traffic × ${factor}`)
+    await site.untilSteady(() => true, 6)
+  }
   expect(await site.untilSteady(number => number >= 5)).toBeLessThanOrEqual(14)
   load.rateFactor = 1
   site.note('traffic × 1')
@@ -121,25 +124,23 @@ class Site {
   }
 
   async wanted(): Promise<number> {
-    const { members } = await apiRequest(this.#balancer.socket, 'GET /v1/members')
-    const tag = members.find(({ name }) => name === 'lb')?.tags['muster.wanted'] ?? ''
-    const wanted = Number(tag.replace('web:', ''))
+    const wanted = (await wantedOn(this.#balancer, 'web')) ?? 0
     if (wanted !== this.#lastWanted) this.note(`wanted ${wanted}`)
     this.#lastWanted = wanted
     return wanted
   }
 
-  /** Waits until a good number has stayed for `STEADY_SECONDS`, and as many replicas take requests. */
-  async untilSteady(isGood: (number: number) => boolean): Promise<number> {
+  /** Waits until a good number has stayed for so long, and as many replicas take requests. */
+  async untilSteady(isGood: (number: number) => boolean, seconds = STEADY_SECONDS): Promise<number> {
     let since = { number: -1, atMs: 0 }
     const isSteady = async () => {
       const number = await this.wanted()
       if (number !== since.number) since = { number, atMs: performance.now() }
-      if (!isGood(number) || performance.now() - since.atMs < STEADY_SECONDS * 1_000) return false
+      if (!isGood(number) || performance.now() - since.atMs < seconds * 1_000) return false
       return (await readyIn(this.#balancer)).length === number
     }
     await eventually(isSteady, Boolean, 500, 400_000)
-    this.note(`steady at ${since.number}`)
+    this.note(`${since.number} replicas for ${seconds} s`)
     return since.number
   }
 

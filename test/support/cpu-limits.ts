@@ -15,7 +15,8 @@ export class CpuLimits implements Disposable {
 
   constructor() {
     for (const name of readdirSync(ROOT).filter(name => name.startsWith(PREFIX)))
-      if (Date.now() - Number.parseInt(name.slice(PREFIX.length), 10) > LEFTOVER_MS) remove(join(ROOT, name))
+      if (Date.now() - Number.parseInt(name.slice(PREFIX.length), 10) > LEFTOVER_MS)
+        remove(join(ROOT, name))
     this.#directory = mkdtempSync(join(ROOT, `${PREFIX}${Date.now()}-`))
     if (!IS_VERSION_1) writeFileSync(join(this.#directory, 'cgroup.subtree_control'), '+cpu')
   }

@@ -38,6 +38,7 @@ export async function scaleWithTraffic(
     isDeploying: (service: string) => deploys.isRunning(service),
     poolOfBackend: (backend: string) => balancer.poolOfBackend(backend),
     workerCounters: () => haproxy.workerCounters(sockets, clock),
+    serverStatistics: balancing.serverStatistics,
     oldWorkerCounters: () => haproxy.oldWorkerCounters(sockets, clock),
     countTunnels: () => haproxy.countTunnels(sockets, clock),
   }

@@ -50,7 +50,7 @@ export function workerCounters(sockets: Sockets, clock: Clock): Promise<WorkerCo
   }))
 }
 
-/** Counts the tunnels of each backend. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */
+/** Counts the tunnels of each `backend/server`. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */
 export function countTunnels(sockets: Sockets, clock: Clock): Promise<Map<string, number>> {
   return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
     parseTunnels(await session.command('show sess')),

@@ -73,13 +73,14 @@ function countersOf(row: StatRow) {
 }
 
 /**
- * Counts the tunnels of each backend in the answer to `show sess`. No counter has them. In a tunnel, HAProxy
+ * Counts the tunnels of each `backend/server` in the answer to `show sess`. No counter has them. In a tunnel, HAProxy
  * analyses neither direction any more (`an=00h`; seen in versions 2.6 and 3.2). All sessions of mode tcp look so.
  */
 export function parseTunnels(sessions: string): Map<string, number> {
   const tunnels = new Map<string, number>()
-  const lines = sessions.matchAll(/ be=(\S+) .* rq\[[^\]]*an=00h[^\]]*\] rp\[[^\]]*an=00h/g)
-  for (const [, backend = ''] of lines) tunnels.set(backend, (tunnels.get(backend) ?? 0) + 1)
+  const lines = sessions.matchAll(/ be=(\S+) srv=(\S+) .* rq\[[^\]]*an=00h[^\]]*\] rp\[[^\]]*an=00h/g)
+  for (const [, backend, server] of lines)
+    tunnels.set(`${backend}/${server}`, (tunnels.get(`${backend}/${server}`) ?? 0) + 1)
   return tunnels
 }
 

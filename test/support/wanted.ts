@@ -1,0 +1,9 @@
+import type { TierAgent } from '../../lab/harness/tier.ts'
+import { apiRequest } from '../../src/api/index.ts'
+import { balancerViewIn } from '../../src/cluster/index.ts'
+
+/** Returns the number of replicas that a balancer announces for a pool. */
+export async function wantedOn({ socket, name }: TierAgent, pool: string): Promise<number | undefined> {
+  const { members } = await apiRequest(socket, 'GET /v1/members')
+  return balancerViewIn(members.find(member => member.name === name)?.tags ?? {})?.wanted.get(pool)
+}
