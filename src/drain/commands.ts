@@ -33,7 +33,8 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
         if (request.force)
           log.warn({}, 'an operator forces this node to leave, even if pools have too few servers')
         else await drains.assertMayLeave(balancer?.status().pools ?? [])
-        return { leave: 'this node may leave' }
+        const replacing = drains.servicesToReplace()
+        return { leave: 'this node may leave', ...(replacing.length > 0 && { replacing }) } as const
       }),
   }
 }

@@ -162,6 +162,13 @@ export class OperatorDrains {
     }
   }
 
+  /** Returns the services of this node whose replicas other hosts will replace before it leaves. */
+  servicesToReplace(): string[] {
+    const { serf } = this.#deps
+    const remaining = remainingReplicas({ server: serf.local().name }, serf.members())
+    return remaining.filter(({ hasOtherPlace }) => hasOtherPlace).map(({ service }) => service)
+  }
+
   /** @throws RefusedError */
   #refuseIfNoOtherPlace(target: DrainTarget, refusalText: (reason: string) => string): void {
     const stuck = remainingReplicas(target, this.#deps.serf.members()).find(

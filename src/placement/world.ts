@@ -52,6 +52,8 @@ export interface Share {
   readonly deploy: number
   /** The number of the host's own version, if that is above `deploy`. Else 0. */
   readonly took: number
+  /** The memory of one replica in MiB, for hosts that have never run one. 0: not known. The scheduler sets it. */
+  readonly megabytes: number
   /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
   readonly isSettling: boolean
   /** The host has often been away lately, or its starts have failed. It is last in line. */
@@ -77,6 +79,7 @@ export function emptyShare(fields: Partial<Share> = {}): Share {
     isOutdated: false,
     deploy: 0,
     took: 0,
+    megabytes: 0,
     isSettling: false,
     isUnstable: false,
     vetoesMove: false,

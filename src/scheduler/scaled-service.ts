@@ -41,7 +41,7 @@ export interface SharedFacts {
 
 /** The default of `ready.timeout`. */
 const START_MS_MAX = 60_000
-const STEP_BYTES = 8 * 2 ** 20
+const MIB = 2 ** 20
 
 /** One service with `scale` on this host. */
 export class ScaledService {
@@ -50,6 +50,8 @@ export class ScaledService {
   isRemoved = false
   /** The memory of the largest replica at the last measurement. */
   #measuredBytes: number | undefined
+  /** The same on other hosts. */
+  #heardBytes: number | undefined
   readonly deploys: DeployNumbers
   readonly #deps: ServiceDeps
   readonly #states: ReplicaStates
@@ -78,6 +80,15 @@ export class ScaledService {
     return this.#image.problem ?? this.#lastFailure
   }
 
+  /** The measured memory of one replica in MiB, or 0. */
+  get megabytes(): number {
+    return Math.ceil((this.#measuredBytes ?? 0) / MIB)
+  }
+
+  get #replicaBytes(): number {
+    return replicaBytesOf(this.template, this.#measuredBytes ?? this.#heardBytes)
+  }
+
   configure(template: Template): void {
     this.template = template
     if (template.image === this.#image.image) return
@@ -92,14 +103,15 @@ export class ScaledService {
   /** Returns the memory that replicas will take which do not use it yet. */
   promisedBytes(): number {
     const starting = this.instances().filter(({ state }) => state !== 'ready' && state !== 'stopping')
-    return starting.length * replicaBytesOf(this.template, this.#measuredBytes)
+    return starting.length * this.#replicaBytes
   }
 
   noteMemory(measured: Awaited<ReturnType<HostMemory['byInstance']>>): void {
     const own = measured.filter(({ name }) => replicaNumber(this.name, name) !== undefined)
     const bytes = Math.max(0, ...own.map(({ memoryBytes = 0 }) => memoryBytes))
-    // In steps, so that the file is not written after each measurement.
-    if (bytes > 0) this.#measuredBytes = Math.ceil(bytes / STEP_BYTES) * STEP_BYTES
+    // Each new value is saved and gossiped, so small changes do not count.
+    const known = this.#measuredBytes ?? 0
+    if (bytes > known * 1.1 || (bytes > 0 && bytes < known / 2)) this.#measuredBytes = bytes
   }
 
   observe({ peers, balancers, freeBytes, totalBytes, isLeaving, override }: SharedFacts): OwnService {
@@ -109,6 +121,8 @@ export class ScaledService {
       peers.flatMap(({ shares }) => shares.get(name) ?? []),
       clock.wallMs(),
     )
+    this.#heardBytes =
+      MIB * Math.max(0, ...peers.map(({ shares }) => shares.get(name)?.megabytes ?? 0)) || undefined
     const instances = this.instances()
     const isRejected = (status: ServiceStatus) => status.state === 'ready' && tags.isDraining(status)
     // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
@@ -127,7 +141,7 @@ export class ScaledService {
       hasImage: this.#image.hasImage,
       freeBytes,
       totalBytes,
-      replicaBytes: replicaBytesOf(this.template, this.#measuredBytes),
+      replicaBytes: this.#replicaBytes,
     })
     return {
       name,

@@ -248,8 +248,13 @@ export class Scheduler {
     while (decision.effects.map(effect => this.#perform(effect)).includes(true))
       decision = this.#placement.decide(this.#observe(), clock.nowMs())
     this.#measureIfDue(decision.shares)
-    this.#shares = decision.shares
-    announce(tags, [...decision.shares])
+    this.#shares = new Map(
+      [...decision.shares].map(([name, share]) => [
+        name,
+        { ...share, megabytes: this.#services.get(name)?.megabytes ?? 0 },
+      ]),
+    )
+    announce(tags, [...this.#shares])
     this.#allowRemovingIfSafe()
     this.#save()
     this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()

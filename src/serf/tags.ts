@@ -11,8 +11,10 @@ export class TagsTooLargeError extends MusterError {
   readonly code = 'SERF_TAGS_TOO_LARGE'
   readonly bytes: number
 
-  constructor(bytes: number) {
-    super(`Encoded length of tags exceeds limit of ${TAGS_BYTES_MAX} bytes`)
+  constructor(bytes: number, advice?: string) {
+    super(
+      `Encoded length of tags exceeds limit of ${TAGS_BYTES_MAX} bytes${advice ? `. ${advice}` : ''}`,
+    )
     this.bytes = bytes
   }
 }

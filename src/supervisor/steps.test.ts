@@ -35,6 +35,21 @@ test('changed services are replaced one at a time, and removed services are stop
   expect(nextSteps(wanted, last, true)).toEqual([{ kind: 'stop', key: 'w3' }])
 })
 
+test('a surplus replica stops although another service of the host does not get ready', () => {
+  const found = [{ ...runs(service('w1')), isSurplus: true }, runs(service('w2'), 'backoff', true)]
+  expect(nextSteps([service('w2')], found, true, true)).toEqual([{ kind: 'stop', key: 'w1' }])
+})
+
+test('a removed service waits for replicas on other hosts, unless a new one needs its port', () => {
+  const old = runs(service('w1'))
+  expect(nextSteps([], [old], true, true)).toEqual([{ kind: 'wait-for-ready', key: 'w1', unready: [] }])
+  const next = service('w2', 'a', 3001)
+  expect(nextSteps([next], [old, runs(next, 'stopped')], true, true)).toContainEqual({
+    kind: 'stop',
+    key: 'w1',
+  })
+})
+
 test('services in traffic are not stopped while balancers cannot drain them', () => {
   expect(nextSteps([], [runs(service('w1'))], false)).toEqual([
     { kind: 'wait-for-ready', key: 'w1', unready: [] },

@@ -11,6 +11,9 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
+import { ScaleTier } from '../../lab/harness/scale-tier.ts'
+import { apiRequest } from '../../src/api/index.ts'
+import { sharesIn } from '../../src/cluster/index.ts'
 
 /** Starts the host `web-N`, whose service `web` has these settings. */
 function startHost(tier: Tier, host: number, web: object): TierAgent {
@@ -46,15 +49,16 @@ async function fewestSince(tier: Tier, balancer: TierAgent, sinceMs: number): Pr
   const { records } = JSON.parse(
     await tier.ask(balancer, 'history', '--kind', 'receipt', '-o', 'json', '-n', '1000'),
   ) as {
-    records: { at: number; changes: { address: string; after: { state: string } | null }[] }[]
+    records: { at: string; changes: { address: string; after: { state: string } | null }[] }[]
   }
   const inTraffic = new Set<string>()
   const counts = records.flatMap(({ at, changes }) => {
     for (const { address, after } of changes)
       if (after?.state === 'ready') inTraffic.add(address)
       else inTraffic.delete(address)
-    return at < sinceMs ? [] : inTraffic.size
+    return Date.parse(at) < sinceMs ? [] : inTraffic.size
   })
+  expect(counts).not.toEqual([])
   return Math.min(...counts)
 }
 
@@ -75,7 +79,7 @@ async function twoHosts(tier: Tier, web: object = { scale: 2 }, other = web) {
 }
 
 describe('with scale', { tags: 'long' }, () => {
-  test('a drain, a reboot and a shutdown of a host start the replacements first', async () => {
+  test('a drain, a shutdown and a leave of a host start the replacements first', async () => {
     await using tier = await Tier.open()
     const {
       balancer,
@@ -97,6 +101,10 @@ describe('with scale', { tags: 'long' }, () => {
     await tier.signal('web-3', 'TERM')
     await second.process.exited
     await untilSpread(balancer, [rebooted], [2])
+    const returned = tier.startAgain('web-3', 3)
+    await untilSpread(balancer, [rebooted, returned], [1, 1])
+    expect(await tier.ask(rebooted, 'leave')).toContain('other hosts replace')
+    await untilSpread(balancer, [returned], [2])
 
     expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
@@ -134,6 +142,52 @@ describe('with scale', { tags: 'long' }, () => {
     edit(hosts[0], ({ services }) => delete services['web'])
     await tier.ask(hosts[0], 'apply')
     await untilSpread(balancer, hosts, [0, 2])
+    expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
+  })
+
+  test('a service that gets another name serves under the old one until the new replicas do', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const host = startHost(tier, 2, { scale: 2 })
+    await untilSpread(balancer, [host], [2])
+    const sinceMs = Date.now()
+    edit(host, config => (config.services = { shop: config.services['web'] }))
+    await tier.ask(host, 'apply')
+    await eventually(
+      () => host.status(),
+      ({ services }) => services.map(({ name }) => name).join() === 'shop,shop-2',
+    )
+    expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
+  })
+
+  test('a host that cannot get the image, or has no memory, takes no replica until that is repaired', async () => {
+    await using tier = await ScaleTier.start({ hosts: 2, scale: 2, containers: true })
+    const [balancer, first, second] = [tier.balancers, tier.hosts].flat().map(({ agent }) => agent) as [
+      TierAgent,
+      TierAgent,
+      TierAgent,
+    ]
+    await untilSpread(balancer, [first, second], [1, 1])
+    const [path, sinceMs] = [join(second.directory, 'muster.yaml'), Date.now()]
+    const good = readFileSync(path, 'utf8')
+    await tier.ask(balancer, 'drain', second.name, '--timeout', '2m')
+    for (const [change, obstacle] of [
+      [{ image: '127.0.0.1:1/none' }, 'no-image'],
+      [{ mem_limit: '9000g' }, 'no-memory'],
+    ] as const) {
+      writeFileSync(path, good)
+      edit(second, ({ services }) => Object.assign(services['web'] ?? {}, change))
+      await tier.ask(second, 'apply').catch(() => undefined)
+      await eventually(
+        () => apiRequest(balancer.socket, 'GET /v1/members'),
+        ({ members }) => members.some(({ tags }) => sharesIn(tags).get('web')?.obstacle === obstacle),
+      )
+    }
+    await tier.ask(balancer, 'drain', '--undo', second.name)
+    await expect(tier.ask(balancer, 'drain', first.name)).rejects.toThrow('web has no other place')
+    writeFileSync(path, good)
+    await tier.ask(second, 'apply')
+    await untilSpread(balancer, [first, second], [1, 1])
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
   })
 

@@ -62,4 +62,7 @@ export const DrainList = UndoneDrains.extend({
 })
 export type DrainList = Infer<typeof DrainList>
 
-export const LeaveAllowed = z.object({ leave: z.literal('this node may leave') })
+export const LeaveAllowed = z.object({
+  leave: z.literal('this node may leave'),
+  replacing: texts.optional().describe('The services whose replicas other hosts will start first.'),
+})

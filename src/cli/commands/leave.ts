@@ -6,6 +6,8 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 import type { Printer } from '../output/printer.ts'
 import { withAgent } from '../serf/connect.ts'
 import { parseOptions, type SerfCommand } from '../serf/console.ts'
+import { printMessage } from '../output/output.ts'
+import { printable } from '../output/table.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -54,6 +56,10 @@ async function leave(client: RpcClient, printer: Printer) {
 async function checkLeave(client: RpcClient, socket: string, params: ReasonOptions) {
   const status = await apiRequest(socket, 'GET /v1/status').catch(() => undefined)
   if (status === undefined) return
-  if (status.node === (await agentName(client)))
-    await apiRequest(socket, 'POST /v1/leave-check', params)
+  if (status.node !== (await agentName(client))) return
+  const { replacing = [] } = await apiRequest(socket, 'POST /v1/leave-check', params)
+  if (replacing.length > 0)
+    printMessage(
+      `waiting until other hosts replace the replicas of ${printable(replacing.join(', '))}; the agent leaves also after Ctrl-C`,
+    )
 }

@@ -48,6 +48,7 @@ export class NodeTags {
   #serf: Engine | undefined
   #announcedJson = ''
   #hasWarned = false
+  #hasWarnedOfScale = false
 
   constructor(ownTags: Tags, specs: readonly ServiceSpec[], deps: NodeTagsDeps) {
     this.#ownTags = ownTags
@@ -210,8 +211,7 @@ export class NodeTags {
   #tagsWithoutPools(): Tags {
     const hasServers = endpointsOf(this.#specs).length + scaledPools(this.#specs).length > 0
     const endsServers = this.#deps.isMainOfContainer === true && hasServers
-    const withScale = { ...this.#ownTags, ...this.#allScaleTags() }
-    const needed = doFit(withScale) ? withScale : this.#ownTags
+    const needed = this.#withFittingScaleTags()
     if (this.#routes === undefined && !endsServers) return needed
     const tags = {
       ...needed,
@@ -219,6 +219,22 @@ export class NodeTags {
       ...(endsServers && { [CONTAINER_TAG]: '1' }),
     }
     return this.#doFitWith(tags, []) ? tags : needed
+  }
+
+  /** The shares come first, because they are set first. Leaves out a part that does not fit, and logs that once. */
+  #withFittingScaleTags(): Tags {
+    let tags = this.#ownTags
+    for (const part of this.#scaleTags.values()) {
+      if (this.#doFitWith({ ...tags, ...part }, [])) tags = { ...tags, ...part }
+      else if (!this.#hasWarnedOfScale) {
+        this.#hasWarnedOfScale = true
+        this.#deps.log.warn(
+          { missing: Object.keys(part) },
+          'the tags of this host are full, so scaling and healing can be late or wrong; remove other tags, or give pools shorter names',
+        )
+      }
+    }
+    return tags
   }
 
   #allScaleTags(): Tags {
@@ -271,7 +287,16 @@ export function assertTagsFit(
   services: readonly ServiceSpec[],
   containers: readonly ServiceEndpoint[] = [],
 ): void {
-  encodeTags(longestTags(ownTags, services, containers))
+  try {
+    encodeTags(longestTags(ownTags, services, containers))
+  } catch (failure) {
+    if (!(failure instanceof TagsTooLargeError) || services.every(({ scale }) => scale === undefined))
+      throw failure
+    throw new TagsTooLargeError(
+      failure.bytes,
+      'Each service with "scale" needs about 70 of them. Put some services on other hosts, shorten their names, or remove node.tags',
+    )
+  }
 }
 
 /** A service with `scale` counts with its share and two endpoints. */

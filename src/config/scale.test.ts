@@ -1,0 +1,51 @@
+import { expect, test } from 'vitest'
+import { fakeWorld } from '../../test/support/fake-world.ts'
+import { assertTagsFit } from '../cluster/index.ts'
+import { loadConfig } from './load.ts'
+
+function servicesOf(yaml: string) {
+  const path = '/etc/m/muster.yaml'
+  return loadConfig({ files: [{ kind: 'file', path }] }, fakeWorld({ [path]: `services: ${yaml}\n` }))
+    .services
+}
+
+const WEB = 'command: x, pool: web, port: auto'
+
+test('a number for scale means exactly that many, and the service is one template', () => {
+  expect(servicesOf(`{ web: { ${WEB}, scale: 3 } }`)).toMatchObject([
+    { name: 'web', scale: { min: 3, max: 3 } },
+  ])
+})
+
+test('a container with scale may have volumes that it only reads', () => {
+  const [web] = servicesOf('{ web: { image: x, volumes: ["a:/a:ro", "b:/b:ro,z"], scale: 2 } }')
+  expect(web?.ownsData).toBe(false)
+})
+
+test.for([
+  [`{ web: { ${WEB}, scale: 3, replicas: 1 } }`, 'Write only one of them'],
+  [
+    '{ web: { image: x, volumes: ["data:/data"], scale: 2 } }',
+    'would leave the data in data:/data behind',
+  ],
+  ['{ web: { command: x, scale: { min: 1, max: 4 } } }', 'has no traffic to follow'],
+  [`{ web: { ${WEB}, scale: { min: 4, max: 2 } } }`, '2 is below min: 4'],
+  [`{ web: { ${WEB}, scale: { min: 1, max: 2, max_per_hosts: 1 } } }`, 'max_per_host'],
+  [`{ web: { ${WEB}, scale: { min: 1 } } }`, 'max'],
+  [`{ web: { ${WEB}, scale: "3-12" } }`, 'takes a number, or a map with min and max'],
+  [
+    `{ web: { ${WEB}, scale: 2 }, web-7: { command: y } }`,
+    'services.web has an instance with this name',
+  ],
+] as const)('the services %s are refused: %s', ([yaml, reason]) => {
+  expect(() => servicesOf(yaml)).toThrow(reason)
+})
+
+test('six services with scale fit into the tags of a host, and twelve are refused with advice', () => {
+  const many = (length: number) =>
+    servicesOf(
+      `{ ${Array.from({ length }, (_, i) => `app${i}: { command: x, pool: app${i}, port: auto, scale: 2 }`).join()} }`,
+    )
+  expect(() => assertTagsFit({}, many(6))).not.toThrow()
+  expect(() => assertTagsFit({}, many(12))).toThrow('Put some services on other hosts')
+})

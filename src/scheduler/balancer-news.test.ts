@@ -1,0 +1,30 @@
+import { describe, expect, test } from 'vitest'
+import { lossesIn } from './balancer-news.ts'
+
+describe('the losses of a balancer', () => {
+  const scaled = new Map([
+    ['a', ['web']],
+    ['b', ['web']],
+  ])
+  const lossesOf = (states: Record<string, string>) => {
+    const servers = Object.entries(states).map(([name, state]) => ({
+      name,
+      port: Number(name.split(':')[1]),
+      state,
+    }))
+    return lossesIn([{ name: 'web', servers }], scaled)
+  }
+
+  test('a host is lost only if none of its servers takes traffic', () => {
+    expect(lossesOf({ 'a:1': 'down', 'a:2': 'ready', 'b:1': 'ready' })).toEqual(['a:1'])
+    expect(lossesOf({ 'a:1': 'down', 'a:2': 'drain', 'b:1': 'ready' })).toEqual(['a', 'a:1'])
+  })
+
+  test('no single replica is blamed while most of the pool is down', () => {
+    expect(lossesOf({ 'a:1': 'down', 'a:2': 'down', 'b:1': 'down', 'b:2': 'ready' })).toEqual(['a'])
+  })
+
+  test('a host without scale is never named', () => {
+    expect(lossesOf({ 'c:1': 'down', 'b:1': 'ready' })).toEqual([])
+  })
+})
