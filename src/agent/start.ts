@@ -28,7 +28,7 @@ import {
 } from './components/labels.ts'
 import { createAgent } from './components/lifecycle.ts'
 import { callOrchestrators } from './components/orchestrators.ts'
-import { keepOverrides } from './components/overrides.ts'
+import { keepOverrides, showReplicas } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import { reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
 import { scaleWithTraffic } from './components/scaling.ts'
@@ -90,7 +90,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   await callOrchestrators(node, { balancing, scaling, overrides })
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring })
-  await startDiagnostics(node, { ...balancer, configuring, drains, deploys })
+  const overview = showReplicas(node, { overrides, scaling, scheduler })
+  await startDiagnostics(node, { ...balancer, configuring, drains, deploys, overview })
   await listenForRpc(node, agent)
   components.openApi(node)
 

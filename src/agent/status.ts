@@ -25,7 +25,7 @@ interface StatusDeps {
 /** Answers `GET /v1/status`. */
 export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const { node, pid, serf, supervisor, balancing, sources } = deps
-  const { findings, warnings, missing } = await quickReport(sources)
+  const { findings, warnings, missing, scale } = await quickReport(sources)
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
   // Only a real Serf agent (`engine: serf`) reports `none`, which is not counted.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
@@ -40,7 +40,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     scaled.length === 0
       ? undefined
       : scaled.map(({ name, pool, release }) => ({ name, pool, hasRelease: release !== undefined }))
-  return { node, pid, version: VERSION, members, services, templates, warnings, findings, balancer }
+  return { node, pid, version: VERSION, members, services, templates, scale, warnings, findings, balancer }
 }
 
 /** In reports, `why` is a code with fields, and `reason` is its sentence. */

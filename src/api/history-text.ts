@@ -63,6 +63,7 @@ const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns
     const what = `harm ${textOf(harm)}: ${textOf(trouble)} ${textOf(users)}`.trim()
     return { who: 'muster', what, why: textOf(detail) }
   },
+  scale: ({ what, reason }) => ({ who: 'muster', what: textOf(what), why: textOf(reason) }),
   agent: ({ node, event, version, pid, reason, missing }) => {
     if (event === 'gap')
       return {

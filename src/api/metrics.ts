@@ -1,5 +1,5 @@
 /** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
-import type { Harm, ReportMoment, HealthReport, TrafficHistory } from './answers/index.ts'
+import type { Harm, ReportMoment, HealthReport, ScaleReport, TrafficHistory } from './answers/index.ts'
 
 /** A sample without a value is left out. */
 type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
@@ -42,6 +42,7 @@ export function metricsText({ report, traffic }: ReportMoment, { totals }: Traff
       byPool(pool => toSeconds(figuresOf.get(pool)?.answerMs)),
     ),
     ...serverMetrics(report),
+    ...replicaMetrics(report),
     metric('members', 'Members that this balancer should hear.', [[{}, report.hears.all]]),
     metric('members_alive', 'Members that this balancer hears.', [[{}, report.hears.alive]]),
     metric(
@@ -64,6 +65,48 @@ function serverMetrics({ pools }: HealthReport): string[] {
   return [
     metric('pool_servers', 'Servers of a pool in each state.', byState),
     metric('server_in_traffic', '1 if the server gets new requests.', inTraffic),
+  ]
+}
+
+function replicaMetrics({ scale = [] }: HealthReport): string[] {
+  if (scale.length === 0) return []
+  const byService = (value: (report: ScaleReport) => number | undefined) =>
+    scale.map((report): Sample => [{ service: report.name }, value(report)])
+  const byHost = scale.flatMap(({ name: service, hosts }) =>
+    hosts.map(({ name: host, serving }): Sample => [{ service, host }, serving]),
+  )
+  return [
+    metric(
+      'replicas_wanted',
+      'The number of replicas that is in force.',
+      byService(({ number }) => number),
+    ),
+    metric(
+      'replicas_serving',
+      'Replicas that serve.',
+      byService(({ serving }) => serving),
+    ),
+    metric(
+      'replicas_needed',
+      'Replicas that the traffic needs now.',
+      byService(({ need }) => need),
+    ),
+    metric(
+      'replicas_min',
+      'The setting scale.min.',
+      byService(({ min }) => min),
+    ),
+    metric(
+      'replicas_max',
+      'The setting scale.max.',
+      byService(({ max }) => max),
+    ),
+    metric(
+      'replicas_set_by_hand',
+      '1 while a number from muster scale holds.',
+      byService(({ isSetByHand }) => Number(isSetByHand)),
+    ),
+    metric('host_replicas', 'Replicas that serve on a host.', byHost),
   ]
 }
 

@@ -15,6 +15,7 @@ const LOGS_WAIT_MS_MAX = 5_000
 const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
 const DEPLOY_WAIT_MS_MAX = LOGS_WAIT_MS_MAX
 const HOSTS_AT_ONCE_MAX = 100
+const REPLICAS_MAX = 1_000
 const LINES_MAX = 10_000
 const RECORDS_MAX = 1_000
 const KEY_USER_CHARACTERS_MAX = 64
@@ -24,6 +25,7 @@ const user = params.optionalText.describe(
   'The person who gives the command. The history records the name.',
 )
 const service = params.text.describe('The name of a service.')
+const scaled = params.text.describe('The name of a service or pool with `scale`.')
 const server = params.text.describe('The name of a member or a server, or an address.')
 const pool = params.filter.describe('Default: all pools of the server.')
 const force = params.flag.describe('Goes on even if too few servers are left. Needs a `reason`.')
@@ -207,6 +209,33 @@ export const ROUTES = {
     rights: ['socket'],
     query: z.object({ force, reason }),
     answer: 'LeaveAllowed',
+  },
+
+  'GET /v1/scale': {
+    summary: 'Tells how many replicas the services and pools with `scale` have, where, and why.',
+    rights: ['socket', 'viewer', 'operator'],
+    query: z.object({ service: params.subject.describe('Default: all.') }),
+    answer: 'ScaleList',
+  },
+  'POST /v1/scale': {
+    summary: 'Sets the number of replicas in the whole ring. Does not wait for them.',
+    rights: ['socket', 'operator'],
+    query: z.object({
+      service: scaled,
+      number: params.wholeNumber(z.int().min(0).max(REPLICAS_MAX, `at most ${REPLICAS_MAX}`)),
+      force: params.flag.describe('Allows 0 for a service that gets requests.'),
+      reason,
+      user,
+    }),
+    answer: 'ScaleSet',
+    audit: { command: ['scale'], handlerRecords: 'tried' },
+  },
+  'DELETE /v1/scale': {
+    summary: 'Lets the settings and the traffic decide the number of replicas again.',
+    rights: ['socket', 'operator'],
+    query: z.object({ service: scaled, reason, user }),
+    answer: 'ScaleSet',
+    audit: { command: ['scale', '--auto'], handlerRecords: 'tried' },
   },
 
   'POST /v1/restart': {

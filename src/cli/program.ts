@@ -46,6 +46,11 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       load: () => import('./commands/drain.ts'),
     },
     {
+      usage: 'scale [service] [number]',
+      description: 'show how many replicas run and why, or set their number for the whole ring',
+      load: () => import('./commands/scale.ts'),
+    },
+    {
       usage: 'top',
       description: 'show live whether users are affected, the traffic, and what runs now',
       load: () => import('./commands/top.ts'),

@@ -14,6 +14,7 @@ export { TrafficMeter } from './traffic/traffic-meter.ts'
 export { recentFailureOf } from './why/local-facts.ts'
 export { OtherAgents } from './why/other-agents.ts'
 export { answerWhy } from './why/query.ts'
+export { scaleList } from './why/scale.ts'
 export { quickReport, whyReport } from './why/why.ts'
 export type { Sources } from './why/sources.ts'
 

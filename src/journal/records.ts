@@ -15,6 +15,7 @@ export const RECORD_KINDS = [
   'check',
   'agent',
   'harm',
+  'scale',
 ] as const
 
 export type RecordKind = (typeof RECORD_KINDS)[number]
@@ -164,9 +165,23 @@ export interface HarmEntry {
   readonly sinceMs?: number | undefined
 }
 
+/** The number of a service's replicas changed from `before` to `after`, or this host starts or stops one. */
+export interface ScaleEntry {
+  readonly kind: 'scale'
+  readonly service: string
+  readonly pool?: string | undefined
+  /** The event as a text, for example `web: 3 → 5 replicas`. */
+  readonly what: string
+  readonly before?: number
+  readonly after?: number
+  readonly reason?: string
+  readonly why: Why
+}
+
 /** A record before the journal has given it an index and a time. */
 export type JournalEntry =
   | HarmEntry
+  | ScaleEntry
   | MemberEntry
   | ServiceEntry
   | ReceiptEntry

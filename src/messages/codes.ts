@@ -18,6 +18,7 @@ export interface AddressWarning {
 export type CodedMessage =
   | Reason
   | Rollout
+  | ScaleReason
   | ServiceReason
   | ReadyAdvice
   | CheckLimit
@@ -37,6 +38,27 @@ export type CodedMessage =
   | { readonly code: 'replica-unreachable' }
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
+
+/** Why a service or pool has its number of replicas. */
+export type ScaleReason =
+  | { readonly code: 'scale-by-hand'; readonly name: string }
+  /** `unwatched`: no balancer wants a number for the pool. */
+  | { readonly code: 'scale-fixed' | 'scale-asleep' | 'scale-unwatched' }
+  /** These balancers want the number. This node does not know their reason. */
+  | { readonly code: 'scale-wanted'; readonly balancers: readonly string[] }
+  | { readonly code: 'scale-failing' | 'scale-deploy' | 'scale-no-help' }
+  | (TrafficNeed & { readonly code: 'scale-traffic' | 'scale-min' | 'scale-max' })
+  | (TrafficNeed & {
+      readonly code: 'scale-earlier-peak'
+      readonly agoMs: number
+      readonly fallsInMs: number
+    })
+
+export interface TrafficNeed {
+  readonly requestsPerSecond: number
+  /** In replicas. */
+  readonly need: number
+}
 
 /** How far the replacement of a service is. */
 export type Rollout =

@@ -15,6 +15,7 @@ export {
   type PoolBelowMinimum,
   type RequestCause,
   type Rollout,
+  type ScaleReason,
   type ServerCounts,
   toBalancerProblem,
   type Warning,

@@ -4,7 +4,7 @@
  */
 import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
 import type { GuardReport } from '../pool/index.ts'
-import type { CodedMessage } from './codes.ts'
+import type { CodedMessage, TrafficNeed } from './codes.ts'
 import { age, count, ifKnown, quoteLine, say, share, utc } from './text.ts'
 import type { Cause } from '../placement/index.ts'
 
@@ -232,6 +232,21 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`no requests arrive; before, ${rate} arrived each second. Unless a load test has ended, check DNS, the firewall and the network in front of the balancers`,
   'other-balancer': ({ balancer, trouble }) => say`${balancer} reports: ${trouble}`,
 
+  // These are sentences of their own, after the number.
+  'scale-by-hand': ({ name }) => say`Set by hand, until: muster scale ${name} --auto`,
+  'scale-fixed': 'The number is fixed',
+  'scale-asleep': 'Nobody has come; the next request starts one',
+  'scale-unwatched': 'No balancer counts its requests, so the number stays',
+  'scale-wanted': ({ balancers }) => say`The number follows the traffic on ${balancers}`,
+  'scale-traffic': needText,
+  'scale-min': traffic => say`${needText(traffic)}, so the minimum holds`,
+  'scale-max': traffic => say`${needText(traffic)}, which is above the maximum`,
+  'scale-earlier-peak': ({ agoMs, fallsInMs, ...traffic }) =>
+    say`${needText(traffic)}. More were needed ${age(agoMs)} ago; the number falls in ${age(fallsInMs)}`,
+  'scale-failing': 'Most requests fail, so the number does not fall',
+  'scale-deploy': 'A deploy runs, so the number does not fall',
+  'scale-no-help': 'More replicas have not answered more requests, so the number rises no further',
+
   'certificate-valid': ({ name, until, balancers, renewal }) =>
     say`the certificate ${name} is valid until ${utc(until)}, on ${balancers}${ifKnown`; Muster renews it at ${utc(renewal)}`}`,
   'certificate-missing': ({ name, orderedBy }) =>
@@ -342,4 +357,12 @@ function placementCause(cause: Cause | undefined): string | undefined {
     default:
       return undefined
   }
+}
+
+/** Returns for example `140 requests/s need 4.6`. Rounds the need up, so that 4.02 explains five replicas. */
+function needText({ requestsPerSecond: rate, need }: TrafficNeed): string {
+  if (rate === 0) return 'No requests come'
+  if (!Number.isFinite(rate) || !Number.isFinite(need)) return 'The traffic is not known'
+  const rounded = rate < 10 ? Math.max(0.1, Math.round(rate * 10) / 10) : Math.round(rate)
+  return say`${count(rounded, 'request')}/s ${rounded === 1 ? 'needs' : 'need'} ${Math.ceil(need * 10) / 10}`
 }

@@ -352,8 +352,8 @@ export class Scheduler {
     const what = toSentence(why)
     log.info({ service }, what)
     journal.append({
-      kind: 'guard',
-      guard: 'scale',
+      kind: 'scale',
+      service,
       what,
       pool: this.#services.get(service)?.template.pool,
       why,

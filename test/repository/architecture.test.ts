@@ -328,7 +328,8 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   )
   // a browser cannot load api/index.ts, so the page takes only types from there
   const rest = wrong.filter(
-    ({ file, to }) => !(moduleOf(file) === 'dashboard' && /^api\/(headline|raw-request)\.ts$/.test(to)),
+    ({ file, to }) =>
+      !(moduleOf(file) === 'dashboard' && /^api\/(headline|raw-request|scale-text)\.ts$/.test(to)),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })

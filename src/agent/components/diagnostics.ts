@@ -5,10 +5,12 @@ import {
   askForVerdict,
   loadReport,
   OtherAgents,
+  scaleList,
   type Sources,
   whyReport,
 } from '../../diagnostics/index.ts'
 import type { OperatorDrains } from '../../drain/index.ts'
+import { type Overview, requireReplicas } from '../../scaling/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { historyOf } from '../journal/journal-api.ts'
 import { statusOf } from '../status.ts'
@@ -19,6 +21,7 @@ interface DiagnosedParts extends BalancerParts {
   readonly configuring: Configuring
   readonly drains: OperatorDrains
   readonly deploys: ReportedDeploys
+  readonly overview: Overview
 }
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
@@ -32,6 +35,13 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
       'GET /v1/harm': async () => ({ verdict: await (reporter?.verdict() ?? askForVerdict(node)) }),
       'GET /v1/status': () => statusOf({ ...node, balancing: parts.balancing, sources }),
       'GET /v1/history': request => historyOf(journal, request, reporter?.past),
+      'GET /v1/scale': async ({ service }) => {
+        const all = await parts.overview.ask(service)
+        return await scaleList(
+          sources,
+          service === undefined ? all : [requireReplicas(all, service, node)],
+        )
+      },
       'GET /v1/why': ({ what }) => whyReport(sources, what),
     },
   })
@@ -48,6 +58,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts): Sources {
     journal,
     balancer: balancing,
     others: new OtherAgents(node),
+    overview: parts.overview,
     hasJoinList: config.cluster.join.length > 0,
     services: () => supervisor.services(),
     warnings: () => components.warnings(),

@@ -1,5 +1,14 @@
 import { join } from 'node:path'
-import { Overrides, scaledNamesIn } from '../../scaling/index.ts'
+import {
+  NumberHistory,
+  Overrides,
+  Overview,
+  type Scaling,
+  scaleCommands,
+  scaledNamesIn,
+} from '../../scaling/index.ts'
+import { hostsOf } from '../../cluster/index.ts'
+import type { Scheduler } from '../../scheduler/index.ts'
 import type { NewNode } from './gossip.ts'
 
 /** Keeps the numbers that operators have set with `muster scale`. */
@@ -7,4 +16,26 @@ export function keepOverrides(node: NewNode): Promise<Overrides> {
   const { config, scope } = node
   const path = join(config.state_dir, 'overrides')
   return Overrides.start(scaledNamesIn(config), { ...node, path }, scope)
+}
+
+interface ReplicaParts {
+  readonly overrides: Overrides
+  readonly scaling: Scaling | undefined
+  readonly scheduler: Scheduler
+}
+
+/** Lets operators see the numbers of replicas, and set them by hand. The journal gets each change of a number. */
+export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: ReplicaParts): Overview {
+  const { serf, journal, scope, components } = node
+  const demands = scaling && (() => scaling.demands())
+  const detailOf = (name: string) =>
+    scheduler.problems().find(({ service }) => service === name)?.detail
+  const overview = new Overview({ ...node, overrides, demands, detailOf }, scope)
+  components.add({ api: scaleCommands({ ...node, overview, overrides }) })
+  const history = new NumberHistory(journal)
+  const note = () =>
+    history.note(hostsOf(serf).length > 0 || demands?.().length ? overview.known() : [])
+  for (const source of [serf, overrides, scaling]) if (source) scope.defer(source.onChange(note))
+  note()
+  return overview
 }

@@ -18,7 +18,10 @@ export async function logsOf(
   { node, clock, ...sources }: LogSources & { readonly node: string; readonly clock: Clock },
   { wait: waitMs = 0, ...query }: RequestOf<'GET /v1/logs'>,
 ): Promise<LogPage> {
-  const names = sources.supervisor.loggedServices()
+  const { supervisor } = sources
+  // A service with `scale` may not have run here yet.
+  const scaled = supervisor.wanted('configuration').filter(({ scale }) => scale !== undefined)
+  const names = [...new Set([...supervisor.loggedServices(), ...scaled.map(({ name }) => name)])]
   if (query.service !== undefined && !names.includes(query.service))
     throw new NotFoundError(
       `${node} has no service "${query.service}"; its services are: ${names.join(', ') || 'none'}`,
@@ -39,11 +42,17 @@ export function readLogPage(
 ): LogPage {
   const replicas = supervisor.services().filter(({ spec }) => spec.replicaOf === service)
   const names = new Set([service, ...replicas.map(({ name }) => name)])
+  const wanted = supervisor.wanted('configuration')
+  const hasScale = wanted.some(({ name, scale }) => name === service && scale !== undefined)
+  // Replicas that have gone have left their logs.
+  const wasReplica = (name: string) =>
+    hasScale && name.replace(/-\d+$/, '') === service && !wanted.some(spec => spec.name === name)
   const { lines, next, more } = supervisor.readLogs({
     sinceMs: since,
     last,
     // The access log has far more lines than the services, so it is only shown alone.
-    isWanted: name => (service === undefined ? name !== ACCESS_LOG : names.has(name)),
+    isWanted: name =>
+      service === undefined ? name !== ACCESS_LOG : names.has(name) || wasReplica(name),
     // HAProxy writes lines such as `Proxy http stopped …` there, and also to its own log. Each start
     // adds an empty line.
     isShown: service === ACCESS_LOG ? line => line !== '' && !line.startsWith('Proxy ') : undefined,

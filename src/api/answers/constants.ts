@@ -10,6 +10,7 @@ export const HISTORY_KINDS = [
   'check',
   'agent',
   'harm',
+  'scale',
 ] as const
 
 export const ROLES = ['operator', 'viewer', 'metrics'] as const

@@ -95,6 +95,16 @@ export const AgentRecord = record('agent', {
 
 export const HarmRecord = record('harm', Verdict.shape).describe('The headline of the report changed.')
 
+export const ScaleRecord = record('scale', {
+  service: text,
+  pool: text.optional(),
+  what: text.describe('The event as a text, for example `web: 3 → 5 replicas`.'),
+  before: integer.optional().describe('Only for a change of the number in force.'),
+  after: integer.optional(),
+  reason: text.optional(),
+  why: Why,
+}).describe('The number of replicas changed, or this host starts or stops a replica.')
+
 export const HistoryRecord = z
   .discriminatedUnion('kind', [
     MemberRecord,
@@ -105,6 +115,7 @@ export const HistoryRecord = z
     CheckRecord,
     AgentRecord,
     HarmRecord,
+    ScaleRecord,
   ])
   .describe('A record of the journal.')
 export type HistoryRecord = Infer<typeof HistoryRecord>

@@ -4,6 +4,7 @@
  */
 import * as z from 'zod'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'
+import { ScaleReport } from './scale.ts'
 
 export const Harm = z
   .enum(['none', 'reserve', 'users'])
@@ -135,6 +136,7 @@ export const HealthReport = z
     addresses: texts.describe('The addresses on which this balancer takes requests, such as `:443`.'),
     balancers: z.array(ReportBalancer).describe('This node is first.'),
     pools: z.array(ReportPool),
+    scale: z.array(ScaleReport).optional().describe('All services and pools with `scale`.'),
     routes: z.array(ReportRoute),
     jobs: z.array(ReportJob),
     changes: z

@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import { CertificateReport } from './certificates.ts'
 import { boolean, type Infer, integer, number, text, texts, Why } from './common.ts'
+import { ScaleReport } from './scale.ts'
 import { FindingReport } from './why.ts'
 
 export const ServiceReport = z.object({
@@ -94,6 +95,7 @@ export const AgentStatus = z.object({
     .array(ServiceReport.pick({ name: true, pool: true, hasRelease: true }))
     .optional()
     .describe('The services of this host that have `scale`, also if it runs none of their replicas.'),
+  scale: z.array(ScaleReport).optional().describe('All services and pools with `scale` in the ring.'),
   balancer: BalancerReport.optional().describe('Only on balancers.'),
   warnings: texts.optional(),
   findings: z

@@ -9,6 +9,7 @@ import { formatAge, messageOf } from '../../base/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { scaleText } from '../output/scale-text.ts'
 import { formatTable, printable, printableLines, withoutQuoted } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
@@ -69,6 +70,7 @@ export function statusText(status: AgentStatus): string {
     ])
     parts.push(formatTable([['SERVICE', 'STATE', 'PID', 'REASON'], ...rows]))
   }
+  parts.push(...(status.scale ?? []).map(scaleText))
   if (balancer !== undefined) parts.push(...balancerParts(balancer))
   // Newer agents send `findings`, and include the advice in `warnings`.
   const advice = findings === undefined ? (balancer?.advice ?? []) : []

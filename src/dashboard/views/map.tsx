@@ -2,9 +2,9 @@
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportBalancer, HealthReport } from '../../api/index.ts'
-import { badClass, isDown, past, readyIds, recent, sample, search, traffic } from '../state.ts'
+import { badClass, isDown, isFound, past, readyIds, recent, sample, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
-import { figuresOf, foundIn, Pool } from './pool.tsx'
+import { figuresOf, foundIn, Pool, Workers } from './pool.tsx'
 
 /** The band of the busiest recent second has this width. It fits the balancer's box. */
 const BAND_PX = 50
@@ -23,7 +23,11 @@ interface Box {
 }
 
 /** Draws the way of requests: addresses, balancers, pools. */
-export function TrafficMap({ report: { addresses, balancers, pools } }: { report: HealthReport }) {
+export function TrafficMap({
+  report: { addresses, balancers, pools, scale = [] },
+}: {
+  report: HealthReport
+}) {
   const map = useRef<HTMLElement>(null)
   const places = useSignal<Places | undefined>(undefined)
   useLayoutEffect(() => {
@@ -33,6 +37,9 @@ export function TrafficMap({ report: { addresses, balancers, pools } }: { report
     return () => observer.disconnect()
   })
   const found = pools.filter(pool => search.value === '' || foundIn(pool).length > 0)
+  const workers = scale.filter(
+    ({ name, pool }) => isFound(name) && !pools.some(other => other.name === pool),
+  )
   return (
     <section class="map" ref={map} aria-label="Where traffic goes">
       <Bands places={places} />
@@ -54,9 +61,12 @@ export function TrafficMap({ report: { addresses, balancers, pools } }: { report
       </div>
       <div class="pools">
         {found.map(pool => (
-          <Pool key={pool.name} pool={pool} />
+          <Pool key={pool.name} pool={pool} scale={scale.filter(report => report.pool === pool.name)} />
         ))}
-        {found.length === 0 && (
+        {workers.map(report => (
+          <Workers key={report.name} report={report} />
+        ))}
+        {found.length + workers.length === 0 && (
           <p class="nothing">{search.value ? 'No server is found.' : 'There is no pool yet.'}</p>
         )}
       </div>

@@ -1,4 +1,5 @@
-import type { Figures, ReportPool, ReportServer } from '../../api/index.ts'
+import type { Figures, ReportPool, ReportServer, ScaleReport } from '../../api/index.ts'
+import { placesOf } from '../../api/scale-text.ts'
 import { badClass, isDown, isFound, isTroubleNew, search, traffic } from '../state.ts'
 import { amount } from '../words.ts'
 import { openCard, openId } from './card.tsx'
@@ -7,7 +8,7 @@ import { Mark, shapeOf } from './mark.tsx'
 /** A larger pool has a row for each server that needs a look, and a dot for each of the others. */
 const ROWS_MAX = 6
 
-export function Pool({ pool }: { pool: ReportPool }) {
+export function Pool({ pool, scale }: { pool: ReportPool; scale: readonly ScaleReport[] }) {
   const found = foundIn(pool)
   const unusual = [
     ...found.filter(({ needsLook }) => needsLook),
@@ -24,16 +25,42 @@ export function Pool({ pool }: { pool: ReportPool }) {
           {found.length > 0 ? `${ready} of ${pool.servers.length} in traffic` : 'no server'}
         </small>
       </h2>
+      {scale.map(report => (
+        <Replicas key={report.name} report={report} title={pool.name} />
+      ))}
       {rows.map(server => (
         <Row key={server.id} server={server} />
       ))}
       {dots.length > 0 && <Dots servers={dots} />}
-      {found.length === 0 && (
+      {found.length === 0 && scale.length === 0 && (
         <p class="nothing">
           A server appears here when its host joins: <code>muster init --join …</code>
         </p>
       )}
     </div>
+  )
+}
+
+/** Draws a service with `scale` that is in no pool of this balancer. */
+export function Workers({ report }: { report: ScaleReport }) {
+  return (
+    <div class="pool">
+      <h2>
+        <span>{report.name}</span>
+        <small>{`${report.serving} of ${report.number} running`}</small>
+      </h2>
+      <Replicas report={report} title={report.name} />
+    </div>
+  )
+}
+
+/** Says how many replicas there are, why, and where. Does not repeat the title above it. */
+function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport; title: string }) {
+  return (
+    <p class="replicas">
+      <span>{sentence.startsWith(`${title}: `) ? sentence.slice(title.length + 2) : sentence}</span>
+      <small>{placesOf(hosts)}</small>
+    </p>
   )
 }
 

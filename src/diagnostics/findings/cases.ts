@@ -3,6 +3,7 @@ import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
 import { unreadyPoolsIn, poolsIn } from '../../cluster/index.ts'
 import { type GuardReport, isListed, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { Warning } from '../../messages/index.ts'
+import type { Replicas } from '../../scaling/index.ts'
 import type { DrainFacts, Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
 
 /** An event counts as recent for this long. */
@@ -26,6 +27,7 @@ export interface Case {
   /** An operator's drain that is not undone. */
   readonly drain?: DrainFacts | undefined
   readonly pool?: PoolFacts
+  readonly replicas?: Replicas
   /** The worst finding about a server in the pool. */
   readonly worstServer?: { readonly severity: WhySeverity; readonly sentence: string } | undefined
   /** True if the pool has a member, even if the member is not ready. */

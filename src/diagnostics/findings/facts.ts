@@ -18,6 +18,7 @@ import {
 } from '../../codec/index.ts'
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
 import type { GuardReport, Reason, Source } from '../../pool/index.ts'
+import type { Replicas } from '../../scaling/index.ts'
 import type { ServiceReason } from '../../supervisor/index.ts'
 import type { Endpoint } from '../../cluster/index.ts'
 import type { BalancerProblem, Warning } from '../../messages/index.ts'
@@ -215,6 +216,8 @@ export interface Facts extends AgentFacts {
   readonly isAboutService: boolean
   readonly members: readonly MemberFacts[]
   readonly drains: readonly DrainFacts[]
+  /** All services and pools with `scale` in the ring. */
+  readonly scaled: readonly Replicas[]
   /** Wall clock time in ms, for the age of drains and records. */
   readonly nowMs: number
   /** The journal's records about the search term or this node, the newest last. */

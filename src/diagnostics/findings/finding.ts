@@ -31,7 +31,7 @@ export function isWarning({ code, severity }: Finding): boolean {
 
 /** True for a start that has not taken long so far. */
 export function isStarting({ code, about }: Finding): boolean {
-  return code === 'not-ready' && isWithinStartTime(about)
+  return code === 'replica-starting' || (code === 'not-ready' && isWithinStartTime(about))
 }
 
 /** Returns the words that stand around the subject's name in a headline. */

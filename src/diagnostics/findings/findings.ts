@@ -3,6 +3,7 @@
  * `doctor` and the warnings of `status` show them. The most important one comes first.
  */
 import { isCertificateMessage, isGuestRefusal, type Warning } from '../../messages/index.ts'
+import { findReplicas, type Replicas } from '../../scaling/index.ts'
 import { type Case, makeCases, poolsOf, unreadyPool } from './cases.ts'
 import { DIAGNOSES } from './diagnoses/table.ts'
 import type { Facts, PoolFacts } from './facts.ts'
@@ -14,6 +15,7 @@ import {
   NODE_MINOR_RULES,
   NODE_RULES,
   POOL_RULES,
+  REPLICA_RULES,
   type Rule,
   RULES,
 } from './rules.ts'
@@ -26,12 +28,33 @@ export function findingsOf(facts: Facts): Finding[] {
   const poolFindings = facts.pools.map(pool => poolFinding(facts, pool, cases))
   if (searchTerm === undefined || isAboutNode(facts)) return nodeFindings(facts, poolFindings, cases)
   // If a service of this host and a pool have the same name, the user means the service.
-  const matching = isAboutService ? [] : poolFindings.filter(({ about }) => about.name === searchTerm)
-  return withoutDuplicates([
-    ...matching,
-    ...worstFirst(cases.map(caseFindings)),
-    ...listFindings(facts),
-  ])
+  const replicas = isAboutService ? undefined : findReplicas(facts.scaled, searchTerm)
+  const pool = replicas?.pool ?? searchTerm
+  const matching = isAboutService ? [] : poolFindings.filter(({ about }) => about.name === pool)
+  const findings = [...matching, ...worstFirst(cases.map(caseFindings)), ...listFindings(facts)]
+  return withoutDuplicates(replicas === undefined ? findings : withReplicas(findings, facts, replicas))
+}
+
+/** Lists the pools that are empty on purpose, or wait for the replica that a request has woken. */
+export function sleepingPools(facts: Facts): string[] {
+  const empty = facts.scaled.length === 0 ? [] : facts.pools.filter(({ ready }) => ready === 0)
+  const findings = empty.map(pool => poolFinding(facts, pool, makeCases(facts)))
+  return findings.filter(({ code }) => code === 'pool-asleep').map(({ about }) => about.name)
+}
+
+/** Finds the problems of a service or pool with `scale`. */
+export function replicaFindings(facts: Facts, replicas: Replicas): Finding[] {
+  return applyRules(REPLICA_RULES, { facts, name: replicas.name, replicas })
+}
+
+/** The number and its reason come first, unless something is wrong. That sentence names a number set by hand. */
+function withReplicas(findings: readonly Finding[], facts: Facts, replicas: Replicas): Finding[] {
+  const all = [
+    ...replicaFindings(facts, replicas).filter(({ code }) => code !== 'set-by-hand'),
+    ...findings,
+  ]
+  const worst = all.filter(({ severity }) => severity === 'wrong').slice(0, 1)
+  return [...worst, makeFinding('replicas', { facts, name: replicas.name, replicas }), ...all]
 }
 
 /** Finds the problems with the lists of the pools that the question is about. */
@@ -54,7 +77,11 @@ export function missingServers(cases: readonly Case[]): Case[] {
 
 /** A good state is reported only if it is the first finding. */
 export function caseFindings(about: Case): Finding[] {
-  return applyRules(RULES, about).filter(({ severity }, index) => index === 0 || severity !== 'ok')
+  const findings = applyRules(RULES, about)
+  // One finding stands for all replicas of a lost host.
+  if (findings[0]?.code === 'host-lost')
+    return [makeFinding('host-lost', { ...about, name: about.member?.name ?? about.name })]
+  return findings.filter(({ severity }, index) => index === 0 || severity !== 'ok')
 }
 
 function applyRules(rules: readonly Rule[], about: Case): Finding[] {
@@ -93,6 +120,7 @@ function nodeFindings(
     })
   const groups = [
     ...applyEach(NODE_RULES),
+    ...facts.scaled.flatMap(replicas => replicaFindings(facts, replicas).map(finding => [finding])),
     ...poolFindings.filter(isNotableForNode).map(finding => [finding]),
     ...cases.map(about => causesOf(caseFindings(about).filter(isNotableForNode))),
     ...applyEach(NODE_MINOR_RULES),

@@ -14,7 +14,9 @@ import {
   FLAPS_MIN,
   haproxyState,
   isFlappingInHaproxy,
+  isWithinStartTime,
   lastRemoval,
+  poolsOf,
   RECENT_MS,
   recentDrift,
   recentFailures,
@@ -24,6 +26,16 @@ import {
 } from './cases.ts'
 import { failedCheckCode } from './diagnoses/checks.ts'
 import type { Code } from './diagnoses/table.ts'
+import {
+  hasTrouble,
+  hostsWith,
+  isBlocked,
+  isSetByHand,
+  maySleep,
+  replicasOfInstance,
+  sharedBy,
+  stuckHosts,
+} from './replicas.ts'
 
 /** Finds `code` in each case that meets `condition`. A function chooses the code, or none. */
 export type Rule = readonly [
@@ -74,9 +86,29 @@ function lacksBalancer({ facts, member, service, server }: Case): boolean {
 /** True if an alive member announces nothing, because its service is withdrawn or not ready. */
 function isWithdrawn(c: Case): boolean {
   const { member, server } = c
-  if (server !== undefined || c.service !== undefined) return false
+  if (server !== undefined || c.service !== undefined || isBetweenReplicas(c)) return false
   if (member?.status !== 'alive' || member.endpoints.length > 0) return false
   return unreadyPool(c) !== undefined || lastRemoval(c) !== undefined
+}
+
+/** True if the member shares replicas, and has no other pool. Replicas come and go, so it may have none. */
+function isBetweenReplicas(c: Case): boolean {
+  const shared = sharedBy(c).map(({ pool }) => pool)
+  return shared.length > 0 && poolsOf(c).every(pool => shared.includes(pool))
+}
+
+/** True for a replica that starts by plan. A long start counts only while no other replica serves. */
+function isPlannedStart(c: Case): boolean {
+  const { state, failure } = c.service ?? {}
+  const replicas = replicasOfInstance(c)
+  if (replicas === undefined || state !== 'starting' || failure !== undefined || isOnWrongPort(c))
+    return false
+  return replicas.serving > 0 || isWithinStartTime(c)
+}
+
+/** True if a member that shares replicas has failed, and the case is about these replicas. */
+function isLostHost(c: Case): boolean {
+  return c.member?.status === 'failed' && !isServing(c) && isBetweenReplicas(c)
 }
 
 function isOnWrongPort({ service }: Case): boolean {
@@ -126,15 +158,17 @@ export const RULES: readonly Rule[] = [
   ['frozen', c => c.service?.isFrozen === true],
   ['crashed', c => c.service?.state === 'starting' && c.service.failure !== undefined],
   ['wrong-port', isOnWrongPort],
-  ['not-ready', c => c.service?.state === 'starting' && !isOnWrongPort(c)],
+  ['replica-starting', isPlannedStart],
+  ['not-ready', c => c.service?.state === 'starting' && !isOnWrongPort(c) && !isPlannedStart(c)],
   ['stop-waits', c => c.service?.state === 'stopping' && isStopBlocked(c)],
   ['stopping', c => c.service?.state === 'stopping' && !isStopBlocked(c)],
-  ['stopped', c => c.service?.state === 'stopped'],
+  ['stopped', c => c.service?.state === 'stopped' && replicasOfInstance(c) === undefined],
   // the member
   ['left', c => c.member?.status === 'left'],
   ['key-mismatch', hasWarning('key-mismatch')],
   ['partition', c => c.member?.status === 'failed' && isPartition(c)],
-  ['failed', c => c.member?.status === 'failed' && !isServing(c)],
+  ['host-lost', isLostHost],
+  ['failed', c => c.member?.status === 'failed' && !isServing(c) && !isLostHost(c)],
   ['failed-served', c => c.member?.status === 'failed' && isServing(c)],
   ['flapping', c => c.member?.isUnstable === true],
   // the member's tags
@@ -171,16 +205,40 @@ export const RULES: readonly Rule[] = [
   // members without a known server or service
   ['leaving', c => isBareMember(c) && c.member?.status === 'leaving'],
   ['balancer', c => isBareMember(c) && isBalancer(c)],
+  ['no-replica', c => isBareMember(c) && isBetweenReplicas(c) && c.member?.endpoints.length === 0],
   ['no-pool', c => isBareMember(c) && !isBalancer(c) && c.member?.endpoints.length === 0],
   ['announced', c => isBareMember(c) && !isBalancer(c) && c.member?.endpoints.length !== 0],
 ]
 
 /** Only the first rule that applies counts. */
 export const POOL_RULES: readonly Rule[] = [
+  ['pool-asleep', c => c.pool?.ready === 0 && maySleep(c)],
   ['pool-empty', ({ pool }) => pool?.ready === 0],
   ['pool-below-minimum', ({ pool }) => pool !== undefined && pool.ready < pool.minServers],
   ['pool-degraded', c => c.worstServer !== undefined],
   ['pool-well', () => true],
+]
+
+/** Rules for a service or pool with `scale`. */
+export const REPLICA_RULES: readonly Rule[] = [
+  ['starts-fail', c => hostsWith(c, 'starts-fail').length > 0],
+  ['no-image', c => hostsWith(c, 'no-image').length > 0],
+  ['missed-deploy', ({ replicas }) => replicas?.hosts.some(({ isOutdated }) => isOutdated) === true],
+  ['too-few-replicas', ({ replicas }) => replicas !== undefined && isBlocked(replicas)],
+  ['no-other-place', ({ replicas }) => replicas !== undefined && stuckHosts(replicas).length > 0],
+  ['at-max', c => hasTrouble(c, 'at-max')],
+  ['needs-concurrency', c => hasTrouble(c, 'needs-concurrency')],
+  ['replicas-no-help', c => hasTrouble(c, 'no-help')],
+  ['hosts-busy', c => hasTrouble(c, 'hosts-busy')],
+  [
+    'number-stays',
+    c => c.replicas?.why.code === 'scale-unwatched' && c.facts.cluster.balancers.length === 0,
+  ],
+  [
+    'scale-differs',
+    ({ replicas }) => new Set(replicas?.hosts.map(({ min, max }) => `${min} ${max}`)).size > 1,
+  ],
+  ['set-by-hand', c => isSetByHand(c.replicas)],
 ]
 
 /** Rules for this node, its HAProxy and its files, and for the ring. */

@@ -49,6 +49,8 @@ export interface Observed {
   /** The findings that need a look. */
   readonly findings: readonly MergedFinding[]
   readonly emptyPools: readonly string[]
+  /** Pools that are empty on purpose. A request that waits for their first replica is not harmed. */
+  readonly sleepingPools?: readonly string[]
   /** Pools in which requests wait now, because no server is up. */
   readonly waitingPools: readonly string[]
   readonly hasUnheardBalancer: boolean
@@ -87,6 +89,9 @@ export class HarmTracker {
   #missedMs = 0
   /** The newest is last. Only the last one can be without an end. */
   #incidents: Incident[] = []
+  #sleepingPools: readonly string[] = []
+  /** Pools that sleep, or have just woken. A wait is counted up to a second after its end. */
+  #excusedPools = new Set<string>()
 
   /** True from the end of HAProxy until it answers again. */
   get isDown(): boolean {
@@ -111,7 +116,12 @@ export class HarmTracker {
     const haveWarningsChanged = reading !== undefined && this.traffic.add(reading, otherRate)
     const pools = Object.values(reading?.pools ?? {})
     const failed = sumOf(pools, 'failedCount')
-    const hasWaited = pools.some(pool => pool.hasWaited)
+    const waited = Object.keys(reading?.pools ?? {}).filter(pool => reading?.pools[pool]?.hasWaited)
+    const hasWaited = waited.some(pool => !this.#excusedPools.has(pool))
+    this.#excusedPools = new Set([
+      ...this.#sleepingPools,
+      ...waited.filter(pool => this.#excusedPools.has(pool)),
+    ])
     if (failed === 0 && !hasWaited && !wasDown) return haveWarningsChanged
     const { tally } = this.#openIncident(atMs)
     tally.failed += failed
@@ -121,7 +131,8 @@ export class HarmTracker {
     return true
   }
 
-  judge(observed: Observed): BalancerHarm {
+  judge(all: Observed): BalancerHarm {
+    const observed = this.#withoutSleepingPools(all)
     const { atMs, node, findings, emptyPools, waitingPools, newFailures } = observed
     if (findings.length === 0 && !this.#isDown) return this.#afterIncidents(atMs)
     const incident = this.#openIncident(atMs)
@@ -144,6 +155,17 @@ export class HarmTracker {
     const share = isFailing(effect) ? shareText(this.traffic.failedShare()) : ''
     const detail = [share, causeText, effect === 'expired' && UNCOUNTED].filter(Boolean).join(' ')
     return { effect, trouble, detail, sinceMs, ...tally, failed: tally.failed + newFailures }
+  }
+
+  #withoutSleepingPools({ sleepingPools = [], ...observed }: Observed): Observed {
+    const isAwake = (pool: string) => !sleepingPools.includes(pool)
+    const emptyPools = observed.emptyPools.filter(isAwake)
+    this.#sleepingPools = sleepingPools
+    this.#excusedPools = new Set(
+      [...this.#excusedPools, ...sleepingPools].filter(pool => !emptyPools.includes(pool)),
+    )
+    const waitingPools = observed.waitingPools.filter(pool => !this.#excusedPools.has(pool))
+    return { ...observed, emptyPools, waitingPools }
   }
 
   /** Counts time, not readings: with a frozen HAProxy, each reading waits for its timeout. */

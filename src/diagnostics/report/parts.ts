@@ -15,6 +15,7 @@ import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import type { DrainFacts, Facts } from '../findings/facts.ts'
 import { type Finding, isStarting, sentenceOf } from '../findings/finding.ts'
 import { caseFindings } from '../findings/findings.ts'
+import { replicasOfInstance, sharedBy } from '../findings/replicas.ts'
 import { byName, noteOf } from './headline.ts'
 import type { NamedHarm } from './verdict.ts'
 
@@ -47,7 +48,13 @@ export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: 
 }
 
 /** True for a server that HAProxy should have: its service is not ready, and its member has not left. */
-function isMissing({ member, service }: Case): boolean {
+function isMissing(about: Case): boolean {
+  const { member, service } = about
+  // Replicas come and go by plan, and a host may have none.
+  const isReplica =
+    service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
+  if (isReplica)
+    return caseFindings(about).some(finding => finding.severity === 'wrong' || isStarting(finding))
   return member?.status !== 'left' && service?.state !== 'ready'
 }
 
@@ -66,7 +73,7 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
   const state = stateOf(about)
   const sessions = server?.traffic?.sessions ?? 0
   const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
-  const stateNote = state === 'ready' ? '' : `${state}${left}`
+  const stateNote = state === 'ready' ? '' : findings.some(isStarting) ? 'starting' : `${state}${left}`
   return {
     id: idOf(pool, about),
     name,
@@ -123,6 +130,7 @@ export function remainingServers(pools: readonly ReportPool[], id: string | unde
 /** Sums up a site without trouble. */
 export function summaryWithoutTrouble(pools: readonly ReportPool[]): string {
   const servers = pools.flatMap(pool => pool.servers)
+  if (servers.length === 0 && pools.length > 0) return 'No server is wanted now.'
   const ready = servers.filter(({ state }) => state === 'ready').length
   const drained = [
     ...new Set(servers.filter(({ state }) => state === 'drained').map(({ name }) => name)),
@@ -195,14 +203,16 @@ export function routesFor(
 }
 
 /** Lists the drains of operators, and the services that stop or start on purpose. */
-export function jobsFor({ drains, servers }: Facts, findings: readonly Finding[]): ReportJob[] {
+export function jobsFor(facts: Facts): ReportJob[] {
+  const { drains, servers } = facts
   const stops = servers
     .filter(({ why }) => why === 'draining')
     .map(({ name, traffic }) => ({
       title: `Stopping ${name}`,
       note: `${formatCount(traffic?.sessions ?? 0, 'request')} left`,
     }))
-  const starts = findings
+  const starts = makeCases(facts)
+    .flatMap(about => caseFindings(about).slice(0, 1))
     .filter(isStarting)
     .flatMap(({ about }) => about.service ?? [])
     .map(({ name, node }) => ({

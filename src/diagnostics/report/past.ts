@@ -34,8 +34,8 @@ export class Past {
   }
 
   add({ atMs, report }: ReportMoment): void {
-    // Sentences have ages, so they change each second. They alone are no reason for a new copy.
-    const isLeftOut = (key: string) => key === 'verdict' || key === 'sentence'
+    // Sentences have ages and rates, so they change each second. They alone are no reason for a new copy.
+    const isLeftOut = (key: string) => ['verdict', 'sentence', 'need'].includes(key)
     const reportJson = JSON.stringify(report, (key, value: unknown) =>
       isLeftOut(key) ? undefined : value,
     )
@@ -112,6 +112,7 @@ export class Past {
       jobs: [],
       balancers: [{ name: now.node }],
       pools,
+      scale: [],
       changes,
     }
   }

@@ -24,9 +24,10 @@ import type { AgentConfig } from '../../config/index.ts'
 import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import type { Facts } from '../findings/facts.ts'
 import { causeOf, type Finding, makeFinding, nextStepOf, isStarting } from '../findings/finding.ts'
-import { findingsOf } from '../findings/findings.ts'
+import { findingsOf, sleepingPools } from '../findings/findings.ts'
 import type { Warning } from '../../messages/index.ts'
 import { collectFacts } from '../why/collect.ts'
+import { scaleReport } from '../why/scale.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
 import { type BalancerHarm, harmOf, HarmTracker, NO_HARM, rankOf } from './harm.ts'
@@ -217,7 +218,10 @@ export class Reporter {
     const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
     const mayChangeHeadline = this.#tracker.addSecond(this.#wallMs(), reading, otherRate)
     const areServersDue = second % this.#secondsForAllServers() === 0
-    const isQuiet = this.#own.effect === 'none' && this.#now().report.jobs.length === 0
+    const { jobs, scale = [] } = this.#now().report
+    // The reason for a number of replicas has the rate of requests.
+    const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
+    const isQuiet = this.#own.effect === 'none' && jobs.length === 0 && !showsRate
     const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : areServersDue
     if (mayChangeHeadline || isPassDue) this.wake()
     if (areServersDue && reading !== undefined)
@@ -291,6 +295,7 @@ export class Reporter {
       findings: merged,
       newFailures: newFailures ?? 0,
       emptyPools: facts.pools.filter(({ ready }) => ready === 0).map(({ name }) => name),
+      sleepingPools: sleepingPools(facts),
       waitingPools: [...balancing.balancer.countWaiting()]
         .filter(([, { now }]) => now > 0)
         .map(([pool]) => pool),
@@ -350,8 +355,9 @@ export class Reporter {
       addresses: parts.addressesFor(balancing.settings()),
       balancers: parts.balancersFor(facts, all, merged),
       pools,
+      scale: facts.scaled.map(scaleReport),
       routes: parts.routesFor(balancing.settings(), sources.certificates()),
-      jobs: [...deploys(), ...parts.jobsFor(facts, findings)],
+      jobs: [...deploys(), ...parts.jobsFor(facts)],
       changes: this.#changes.list(Math.ceil(nowMs) + 1),
     }
   }

@@ -4,6 +4,7 @@ import { type Clock, deferred, formatAddress } from '../../base/index.ts'
 import type { ServerStatus } from '../../haproxy/index.ts'
 import type { JournalQuery } from '../../journal/index.ts'
 import { appliesTo, memberOf, operatorOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
+import { findReplicas } from '../../scaling/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { balancersIn, isHostLocal, otherBalancers, readEndpoints } from '../../cluster/index.ts'
 import type {
@@ -44,24 +45,31 @@ export async function collectFacts(
 ): Promise<Facts> {
   const { serf, balancer, journal, clock } = sources
   const node = serf.local().name
-  const service = findLocalService(sources, searchTerm)
-  // Other agents do not know the service by its name, but as `node:port`.
-  const sharedName = service?.endpoint === undefined ? searchTerm : `${node}:${service.endpoint.port}`
+  const known = sources.overview.known()
+  const replicas = findReplicas(known, searchTerm)
+  // The first replica has the name of its service, but the question is about all.
+  const service = replicas === undefined ? findLocalService(sources, searchTerm) : undefined
+  // Other agents do not know the service by its name, but as `node:port`, or by its pool.
+  const sharedName =
+    service?.endpoint === undefined
+      ? (replicas?.pool ?? searchTerm)
+      : `${node}:${service.endpoint.port}`
   const local = await localFacts(sources, isQuick ? 0 : PROBE_MS, sharedName)
   const services = local.services.filter(({ name }) => service === undefined || name === service.name)
   const own = { ...local, services }
-  const members = findMembers(sources, service === undefined ? searchTerm : node, own)
+  const members = findMembers(sources, service === undefined ? sharedName : node, own)
   const recordQuery =
     searchTerm === undefined
       ? { kinds: NODE_RECORDS }
       : { subject: nameInJournal(searchTerm, own.servers) }
-  const [others, drains, records, balancerFacts] = await Promise.all([
+  const [others, drains, records, balancerFacts, scaled] = await Promise.all([
     isQuick
       ? [{ answers: sources.others.lastAnswers(), silent: [] }]
       : askOthers(sources, members, own, sharedName),
     isQuick ? localDrains(sources, own) : readDrains(sources),
     isQuick ? [] : readRecords(sources, recordQuery),
     readBalancerFacts(sources, isQuick),
+    isQuick ? known : sources.overview.ask(searchTerm),
   ])
   const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
   const all = [own, ...others.flatMap(({ answers }) => [...answers.values()])]
@@ -74,6 +82,7 @@ export async function collectFacts(
     services: all.flatMap(agent => agent.services),
     pools: all.flatMap(agent => agent.pools),
     drains,
+    scaled,
     nowMs: clock.wallMs(),
     records,
     balancer: balancerFacts,

@@ -1,5 +1,5 @@
 /** Formats the facts behind the findings for the API. */
-import type { WhyEvidence, WhyFact } from '../../api/index.ts'
+import { placesOf, type WhyEvidence, type WhyFact } from '../../api/index.ts'
 import type { GuardReport } from '../../pool/index.ts'
 import type {
   BalancerFacts,
@@ -11,6 +11,8 @@ import type {
   ServiceFacts,
 } from '../findings/facts.ts'
 import { toOneLine, toSentence } from '../../messages/index.ts'
+import { findReplicas, type Replicas } from '../../scaling/index.ts'
+import { scaleReport } from './scale.ts'
 
 /** A longer list of servers, services or members shows only those with a problem. */
 const SHOW_ALL_MAX = 4
@@ -36,7 +38,9 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
   )
   const guards =
     balancer?.guards.filter(({ server }) => server === undefined || isRelevant(server)) ?? []
+  const replicas = facts.isAboutService ? undefined : findReplicas(facts.scaled, searchTerm)
   return [
+    ...(replicas === undefined ? [] : [replicaEvidence(node, replicas)]),
     ...services.flatMap(serviceEvidence),
     ...members.map(member => memberEvidence(facts, member)),
     ...servers.flatMap(serverEvidence),
@@ -52,6 +56,19 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
 
 function selectShown<T>(all: readonly T[], hasProblem: (item: T) => boolean): readonly T[] {
   return (all.length <= SHOW_ALL_MAX ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
+}
+
+function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {
+  const { name, min, max, number, serving, starting, need, hosts } = scaleReport(replicas)
+  return block('replicas', name, node, {
+    min,
+    max,
+    number,
+    serving,
+    starting,
+    need,
+    hosts: placesOf(hosts),
+  })
 }
 
 function serviceEvidence(service: ServiceFacts): WhyEvidence[] {

@@ -39,10 +39,10 @@ export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: n
 
 function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {
   const { name: node, ip } = sources.serf.local()
-  const matches = ({ name, endpoint, owner }: ServiceStatus) => {
+  const matches = ({ name, endpoint, owner, spec }: ServiceStatus) => {
     if (name === searchTerm) return true
     if (owner === 'balancer') return false // this is HAProxy: see `BalancerFacts`
-    if (endpoint === undefined) return searchTerm === undefined || searchTerm === node
+    if (endpoint === undefined) return [undefined, node, spec.replicaOf].includes(searchTerm)
     return matchesServer(searchTerm, { name: node, ip, ...endpoint })
   }
   const factsOf = async (service: ServiceStatus): Promise<ServiceFacts> => {

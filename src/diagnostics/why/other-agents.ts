@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/index.ts'
-import { NODES_ASKED_MAX, type PeerQueries, poolsIn } from '../../cluster/index.ts'
+import { NODES_ASKED_MAX, type PeerQueries, poolsIn, sharesIn } from '../../cluster/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import { type AgentFacts, isWell } from '../findings/facts.ts'
 import { unreadyPool } from '../findings/cases.ts'
@@ -108,7 +108,7 @@ export class OtherAgents {
   }
 }
 
-/** A member without a tag such as `pool.web` serves no pool, or does not run Muster. */
+/** A member without a tag such as `pool.web` or `scale.web` serves no pool, or does not run Muster. */
 export function canBeAsked({ status, tags }: SerfMember): boolean {
-  return status === 'alive' && poolsIn(tags).length > 0
+  return status === 'alive' && (poolsIn(tags).length > 0 || sharesIn(tags).size > 0)
 }

@@ -2,7 +2,7 @@
 import { formatAddress } from '../../base/index.ts'
 import { matchesName, type NamedServer, resolveServer, toNamedServer } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { poolsIn, readEndpoints } from '../../cluster/index.ts'
+import { poolsIn, readEndpoints, sharesIn } from '../../cluster/index.ts'
 
 /** True if the search term means the server or its pool. An undefined term means all servers. */
 export function matchesServer(searchTerm: string | undefined, server: NamedServer): boolean {
@@ -15,7 +15,7 @@ export function matchesMember(searchTerm: string, member: SerfMember, defaultPoo
   if ([name, ip, formatAddress(member)].includes(searchTerm)) return true
   // A member without a ready service has no endpoints, but keeps the tag of its pool.
   const pool = searchTerm.replace(`/${name}`, '') // from `POOL` or `POOL/MEMBER`
-  if (poolsIn(tags).includes(pool)) return true
+  if (poolsIn(tags).includes(pool) || sharesIn(tags).has(searchTerm)) return true
   const { endpoints } = readEndpoints(tags, defaultPool)
   return endpoints.some(endpoint => matchesServer(searchTerm, { name, ip, ...endpoint }))
 }

@@ -1,6 +1,7 @@
 import type { DrainReport } from '../../api/index.ts'
 import type { Clock, Log } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
+import type { Overview } from '../../scaling/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
 import type { BalancerSettings } from '../../config/index.ts'
@@ -28,6 +29,7 @@ export interface Sources {
   readonly serf: Engine
   readonly peers: PeerQueries
   readonly others: OtherAgents
+  readonly overview: Pick<Overview, 'known' | 'ask'>
   readonly hasJoinList: boolean
   readonly journal: Pick<Journal, 'read' | 'problem'>
   readonly services: () => readonly ServiceStatus[]

@@ -72,6 +72,7 @@ function sources(...others: SerfMember[]): Sources {
   return {
     clock,
     log: silentLog,
+    overview: { known: () => [], ask: async () => [] },
     hasJoinList: false,
     services: () => [APP],
     warnings: () => [],

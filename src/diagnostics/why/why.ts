@@ -14,6 +14,7 @@ import { type Finding, isWarning, makeFinding, sentenceOf } from '../findings/fi
 import { findingsOf, missingServers } from '../findings/findings.ts'
 import { collectFacts } from './collect.ts'
 import { evidenceOf } from './evidence.ts'
+import { scaleReport } from './scale.ts'
 import type { Sources } from './sources.ts'
 import { nameInJournal } from './search-term.ts'
 
@@ -43,14 +44,22 @@ export async function whyReport(sources: Sources, searchTerm: string | undefined
  * @returns `warnings`: the sentences that `muster status` prints. `missing`: the servers that their pools should have, but do not have
  */
 export async function quickReport(sources: Sources) {
-  if (sources.balancer !== undefined) await sources.others.askUnready()
-  const facts = await collectFacts(sources, undefined, { isQuick: true })
+  const [scaled] = await Promise.all([
+    sources.overview.ask(),
+    sources.balancer && sources.others.askUnready(),
+  ])
+  const facts = { ...(await collectFacts(sources, undefined, { isQuick: true })), scaled }
   const findings = findingsOf(facts).filter(finding => finding.severity !== 'ok' || isWarning(finding))
   const warnings = findings.filter(finding => isWarning(finding) || DIAGNOSES[finding.code].isNotice)
   const missing = missingServers(makeCases(facts)).flatMap(about =>
     poolsOf(about).map(pool => ({ pool, server: missingServerReport(about) })),
   )
-  return { findings: findings.map(findingReport), warnings: warnings.map(sentenceOf), missing }
+  return {
+    findings: findings.map(findingReport),
+    warnings: warnings.map(sentenceOf),
+    missing,
+    scale: scaled.map(scaleReport),
+  }
 }
 
 /** Adds the certificate for the search term. A member can have the same name. */
@@ -93,7 +102,7 @@ function goneFinding(facts: Facts): Finding | undefined {
 }
 
 function notFoundMessage(
-  { serf, services, balancer, certificates }: Sources,
+  { serf, services, balancer, certificates, overview }: Sources,
   searchTerm: string,
 ): string {
   const pools = balancer?.status().pools ?? []
@@ -102,6 +111,7 @@ function notFoundMessage(
     ...pools.flatMap(pool => pool.servers),
     ...pools,
     ...services(),
+    ...overview.known(),
     ...certificates(),
   ]
   const names = all.map(({ name }) => name)

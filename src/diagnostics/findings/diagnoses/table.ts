@@ -8,6 +8,7 @@ import type { Diagnosis } from './diagnosis.ts'
 import { MEMBER_DIAGNOSES } from './members.ts'
 import { NODE_DIAGNOSES } from './node.ts'
 import { POOL_DIAGNOSES } from './pools.ts'
+import { REPLICA_DIAGNOSES } from './replicas.ts'
 import { SERVER_DIAGNOSES } from './servers.ts'
 import { SERVICE_DIAGNOSES } from './services.ts'
 
@@ -17,6 +18,7 @@ const ROWS = {
   ...SERVER_DIAGNOSES,
   ...CHECK_DIAGNOSES,
   ...POOL_DIAGNOSES,
+  ...REPLICA_DIAGNOSES,
   ...NODE_DIAGNOSES,
 }
 

@@ -1,0 +1,86 @@
+import {
+  AgentUnreachableError,
+  ApiResponseError,
+  apiRequest,
+  NotFoundError,
+  type ScaleList,
+} from '../../api/index.ts'
+import { sleep, systemClock } from '../../base/index.ts'
+import { printMessage } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+
+export type ScaleState = ScaleList['scale'][number]
+
+/** `overruled`: somebody has given another command. */
+export type ScaleEnd = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interrupted'
+
+export interface ScaleGoal {
+  readonly name: string
+  /** Undefined: the number that is in force, whichever it is. */
+  readonly number?: number | undefined
+}
+
+const POLL_MS = 500
+/** A host may be without room for a moment, while one of its replicas stops. */
+const BLOCKED_MS = 3_000
+/** The HTTP status with which an agent answers while it starts. */
+const STARTING = 503
+
+/**
+ * Prints the progress until the number serves. The hosts do the work, so the local agent can restart meanwhile.
+ * @returns `state`: the last one that the agent has told
+ */
+export async function waitForNumber(
+  socket: string,
+  goal: ScaleGoal,
+  waitMs: number,
+  signal: AbortSignal,
+): Promise<{ readonly end: ScaleEnd; readonly state: ScaleState | undefined }> {
+  const deadlineMs = systemClock.nowMs() + waitMs
+  let state: ScaleState | undefined
+  let movingAtMs = systemClock.nowMs()
+  let printed = ''
+  while (!signal.aborted) {
+    const next = await poll(socket, goal.name, signal)
+    state = next ?? state
+    if (next !== undefined && goal.number !== undefined && next.number !== goal.number)
+      return { end: 'overruled', state }
+    if (next !== undefined && next.serving === next.number && next.starting === 0)
+      return { end: 'done', state }
+    if (next?.isBlocked !== true) movingAtMs = systemClock.nowMs()
+    if (systemClock.nowMs() - movingAtMs >= BLOCKED_MS) return { end: 'blocked', state }
+    if (systemClock.nowMs() >= deadlineMs) return { end: 'timed-out', state }
+    const progress =
+      next === undefined ? 'the local agent cannot tell; asking again' : progressText(next)
+    if (progress !== printed && !signal.aborted) printMessage(printable(`${goal.name}: ${progress}`))
+    printed = progress
+    await sleep(systemClock, POLL_MS, signal).catch(() => undefined) // Ctrl-C ends the pause
+  }
+  return { end: 'interrupted', state }
+}
+
+function progressText({ serving, starting, number }: ScaleState): string {
+  if (serving > number) return `${serving} serving, ${serving - number} to be drained`
+  return `${serving} of ${number} serving${starting > 0 ? `, ${starting} starting` : ''}`
+}
+
+/** Returns undefined while the agent is away, or does not know the ring yet. */
+async function poll(
+  socket: string,
+  service: string,
+  signal: AbortSignal,
+): Promise<ScaleState | undefined> {
+  try {
+    return (await apiRequest(socket, 'GET /v1/scale', { service }, signal)).scale[0]
+  } catch (failure) {
+    const isStarting = failure instanceof ApiResponseError && failure.status === STARTING
+    if (
+      signal.aborted ||
+      isStarting ||
+      failure instanceof AgentUnreachableError ||
+      failure instanceof NotFoundError
+    )
+      return undefined
+    throw failure
+  }
+}

@@ -1,0 +1,113 @@
+import { apiRequest, reasonProblem } from '../../api/index.ts'
+import { parseDuration } from '../../base/index.ts'
+import { type ScaleEnd, type ScaleState, waitForNumber } from '../client/scale-wait.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+import { userName } from '../options/user-name.ts'
+import { EXIT } from '../output/exit.ts'
+import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
+import { scaleText } from '../output/scale-text.ts'
+import { printable, printableLines } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--auto', 'let the settings and the traffic decide again'),
+    option('--timeout <DURATION>', 'how long to wait (default: 2m); the change goes on'),
+    option('--no-wait', 'do not wait'),
+    option('--reason <TEXT>', 'the reason, for the journal'),
+    option('--force', 'allow 0 for a service that gets requests'),
+  ],
+  notes:
+    'A number holds for the whole ring until --auto, also through reboots. It may be outside min and max of a service.\n\n' +
+    'Exit status 0: the number serves. 1: the hosts cannot start that many, or somebody has set another number. ' +
+    '4: refused. 5: timed out.',
+  examples: [
+    'muster scale web',
+    'muster scale web 8 --reason "sale at noon"',
+    'muster scale web --auto',
+  ],
+  connection: 'api',
+  run: (options, [name, number]) => runScale(options as ScaleOptions, name, number),
+}
+
+interface ScaleOptions extends ApiOptions {
+  readonly auto?: boolean
+  readonly force?: boolean
+  readonly reason?: string
+  readonly timeout?: string
+  readonly wait: boolean
+}
+
+/** A start may take 60 s, and the command of a pool may need more. */
+const TIMEOUT_DEFAULT = '2m'
+
+const EXIT_CODES: Readonly<Record<ScaleEnd, number>> = {
+  done: EXIT.ok,
+  blocked: EXIT.failed,
+  overruled: EXIT.failed,
+  interrupted: EXIT.failed,
+  'timed-out': EXIT.timedOut,
+}
+
+async function runScale(
+  options: ScaleOptions,
+  name: string | undefined,
+  typed: string | undefined,
+): Promise<void> {
+  if (name === '')
+    throw new UsageError('the name of the service is empty; muster scale lists the names')
+  if (typed !== undefined && !/^\d{1,9}$/.test(typed))
+    throw new UsageError(
+      `"${printable(typed)}" is not a number of replicas; write for example: muster scale web 8`,
+    )
+  if (typed !== undefined && options.auto === true)
+    throw new UsageError('give a number or --auto, not both')
+  if (typed === undefined && options.auto !== true) return await show(options, name)
+  if (name === undefined) throw new UsageError('--auto needs a service; muster scale lists them')
+  await change(options, name, typed === undefined ? undefined : Number(typed))
+}
+
+async function show(options: ScaleOptions, service: string | undefined): Promise<void> {
+  const list = await apiRequest(socketOf(options), 'GET /v1/scale', { service })
+  if (formatOf(options) === 'json') return printJson(list)
+  if (list.scale.length === 0) return printMessage('no service or pool in the ring has `scale`')
+  print(list.scale.map(stateText).join('\n\n'))
+}
+
+async function change(
+  options: ScaleOptions,
+  service: string,
+  number: number | undefined,
+): Promise<void> {
+  const { force, reason, timeout = TIMEOUT_DEFAULT } = options
+  const waitMs = parseDuration(timeout)
+  if (waitMs === undefined)
+    throw new UsageError(`--timeout: "${timeout}" is not a duration; write 30s or 5m`)
+  const problem = reasonProblem(reason)
+  if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
+  const socket = socketOf(options)
+  const request = { service, reason, user: userName() }
+  const goal = await (number === undefined
+    ? apiRequest(socket, 'DELETE /v1/scale', request)
+    : apiRequest(socket, 'POST /v1/scale', { ...request, number, force }))
+  const { end, state } = await waitForNumber(socket, goal, options.wait ? waitMs : 0, interruptSignal())
+  if (formatOf(options) === 'json') printJson({ scale: state === undefined ? [] : [state] })
+  else if (state !== undefined) print(stateText(state))
+  if (!options.wait || end === 'done') return
+  printMessage(endText(end, printable(goal.name)))
+  process.exitCode = EXIT_CODES[end]
+}
+
+function stateText(state: ScaleState): string {
+  return printableLines(
+    [scaleText(state), ...state.warnings.map(warning => `warning: ${warning}`)].join('\n'),
+  )
+}
+
+function endText(end: Exclude<ScaleEnd, 'done'>, name: string): string {
+  if (end === 'overruled') return `somebody has set another number for ${name}`
+  if (end === 'blocked')
+    return 'the number stays in force; the missing replicas start when a host can take them'
+  return `${end === 'interrupted' ? 'interrupted' : 'timed out'}; the change goes on: muster scale ${name} shows it`
+}
