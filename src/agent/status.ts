@@ -40,7 +40,18 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     scaled.length === 0
       ? undefined
       : scaled.map(({ name, pool, release }) => ({ name, pool, hasRelease: release !== undefined }))
-  return { node, pid, version: VERSION, members, services, templates, scale, warnings, findings, balancer }
+  return {
+    node,
+    pid,
+    version: VERSION,
+    members,
+    services,
+    templates,
+    scale,
+    warnings,
+    findings,
+    balancer,
+  }
 }
 
 /** In reports, `why` is a code with fields, and `reason` is its sentence. */
