@@ -61,7 +61,7 @@ test('a host without a replica is well, and a lost host is named as replaced', {
   await untilSaid(idle, 'web: 1 replica.', 2)
   await eventually(
     () => tier.ask(lb, 'doctor'),
-    text => text.includes('nothing is wrong'),
+    text => text.includes('no problems'),
   )
   const harmBefore = (await historyOf(lb, 'harm')).length
 
