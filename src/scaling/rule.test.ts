@@ -259,3 +259,35 @@ describe('with min: 0', () => {
     expect(run(rule, 1_800, () => ({ tunnels: 5_000, ready: 8, cpu: 6 })).at(-1)).toBe(7)
   })
 })
+
+describe('connections that stay open', () => {
+  const settings = { min: 1, max: 100, downAfterMs: 60_000, concurrency: undefined }
+  /** Lets 2 connections come every 10 s, and 100 at once in the end. */
+  const wantedAfter = (concurrency: number | undefined, kind: 'inFlight' | 'tunnels') => {
+    const rule = new ScalingRule()
+    let [open, wanted] = [0, 1]
+    for (let index = 0; index < 320; index++) {
+      const arrived = index === 305 ? 100 : index % 10 === 0 ? 2 : 0
+      open += arrived
+      const good = kind === 'tunnels' && index % 20 === 0 ? 1 : 0
+      const second = {
+        arrived: arrived + good,
+        good,
+        failed: 0,
+        inFlight: 0,
+        ready: wanted,
+        cpu: 0.2 * wanted,
+      }
+      wanted = rule.step({ ...second, [kind]: open }, { ...settings, concurrency }).wanted
+    }
+    return wanted
+  }
+
+  test('new event streams or WebSockets add no replica while the processor idles', () => {
+    expect([wantedAfter(undefined, 'inFlight'), wantedAfter(undefined, 'tunnels')]).toEqual([1, 1])
+  })
+
+  test('with concurrency, the number follows the open connections', () => {
+    expect(wantedAfter(20, 'inFlight')).toBe(10) // 164 connections, and 10 %
+  })
+})

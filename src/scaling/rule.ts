@@ -78,8 +78,8 @@ interface Trial {
 export class ScalingRule {
   /** The newest is last. */
   #samples: readonly Sample[] = []
-  /** The cost of a request is `busy / good`, in seconds of a replica. Old seconds fade. */
-  readonly #cost = { busy: 0, good: 0 }
+  /** A request costs `busy / good` seconds of a replica, and lasts `open / good` seconds. Old seconds fade. */
+  readonly #cost = { busy: 0, open: 0, good: 0 }
   #trial: Trial | undefined
   readonly #peaks = new Peaks()
   #wanted = 0
@@ -102,12 +102,12 @@ export class ScalingRule {
     const isDeploying = second.isDeploying === true
     const isMeasured = second.cpu !== undefined || settings.concurrency !== undefined
     // An overload, an outage or a deploy must not change the cost.
-    if (isMeasured && !isFull && !isFailing && !isDeploying) this.#learnCost(sample)
+    if (isMeasured && !isFull && !isFailing && !isDeploying) this.#learnCost(sample, second)
     const isStrained = isFull || second.areHostsBusy === true
     if (isDeploying || (!isStrained && !isFailing)) this.#trial = undefined
     else if (isStrained) this.#continueTrial(mean, second.ready)
 
-    const need = this.#needOf(mean, second, isFull)
+    const need = this.#needOf(mean, second, settings, isFull)
     const inUse = second.arrived + second.inFlight + (second.tunnels ?? 0) > 0 ? 1 : 0
     if (!isFailing && !isDeploying) this.#peaks.age(settings.downAfterMs)
     // In a deploy, only an overload raises the number.
@@ -131,8 +131,9 @@ export class ScalingRule {
   }
 
   /** Seconds without requests do not count. Else a quiet night would be the cost of the first request. */
-  #learnCost({ busy, good, inFlight, ready }: Sample): void {
-    if (ready === 0 || good + inFlight === 0) return
+  #learnCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: Second): void {
+    if (ready === 0 || good + inFlight + tunnels === 0) return
+    this.#cost.open += inFlight + tunnels - this.#cost.open / COST_SECONDS
     this.#cost.busy += busy - this.#cost.busy / COST_SECONDS
     this.#cost.good += good - this.#cost.good / COST_SECONDS
   }
@@ -148,10 +149,23 @@ export class ScalingRule {
     this.#trial = trial
   }
 
-  #needOf(mean: Sample, second: Second, isFull: boolean): number {
+  #needByCost(mean: Sample, second: Second, { concurrency }: RuleSettings): number {
     // A failed request may come again. Retries are no demand.
     const rate = Math.max(0, mean.arrived - mean.failed)
-    const byCost = (SPARE * rate * this.#cost.busy) / Math.max(1, this.#cost.good)
+    const good = Math.max(1, this.#cost.good)
+    const need = (SPARE * rate * this.#cost.busy) / good
+    const cpu = cpuOf(second)
+    if (this.#cost.open / good <= RATE_SECONDS || cpu >= FULL_SHARE * Math.max(1, second.ready))
+      return need
+    // Streams hardly ever end, so each seems to cost without limit. All that have come are still open.
+    return Math.min(
+      need,
+      SPARE * Math.max(cpu, second.inFlight / (concurrency ?? Number.POSITIVE_INFINITY)),
+    )
+  }
+
+  #needOf(mean: Sample, second: Second, settings: RuleSettings, isFull: boolean): number {
+    const byCost = this.#needByCost(mean, second, settings)
     // The replicas can do at least what they are doing. In thin traffic the cost is mostly their idle time.
     const byAnswers =
       mean.good > 0 ? (SPARE * Math.max(1, mean.ready) * mean.arrived) / mean.good : Number.MAX_VALUE
@@ -210,11 +224,15 @@ export class ScalingRule {
 
 function sampleOf(second: Second, { concurrency }: RuleSettings): Sample {
   const { arrived, good, failed, inFlight, ready } = second
-  const cpu = (second.cpu ?? 0) + (second.cpuWait ?? 0)
+  const cpu = cpuOf(second)
   const working = Math.max(0, inFlight - (second.excess ?? 0))
   const busy = Math.min(ready, Math.max(cpu, concurrency === undefined ? 0 : working / concurrency))
   const idle = second.cpu !== undefined && cpu < IDLE_SHARE * ready ? 1 : 0
   return { arrived, good, failed, inFlight, ready, busy, idle }
+}
+
+function cpuOf({ cpu = 0, cpuWait = 0 }: Second): number {
+  return cpu + cpuWait
 }
 
 function meanOf(samples: readonly Sample[], seconds: number): Sample {
