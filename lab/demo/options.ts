@@ -3,6 +3,7 @@ import { toInteger } from '../../src/cli/options/to-integer.ts'
 import { type Format, formatOf, type OutputOptions } from '../../src/cli/output/output.ts'
 import { UsageError } from '../../src/cli/output/usage-error.ts'
 
+const SETTINGS = ['template', 'engine', 'seconds', 'rate'] as const
 const ENGINES = ['muster', 'serf'] as const
 const TEMPLATES = ['slots', 'named', 'classic'] as const
 
@@ -10,6 +11,8 @@ const TEMPLATES = ['slots', 'named', 'classic'] as const
 export interface DemoOptions {
   /** Performs all acts, prints a table and sets the exit code. Needs no terminal. */
   readonly check: boolean
+  /** The user adds, stops and kills servers. With neither this nor `check`, the demo tells its story. */
+  readonly keys: boolean
   readonly template: (typeof TEMPLATES)[number]
   /** `muster`: the agents gossip. `serf`: a real Serf agent beside each agent does. */
   readonly engine: (typeof ENGINES)[number]
@@ -23,22 +26,30 @@ export interface DemoOptions {
 /** The options as they were typed. */
 export interface TypedOptions
   extends OutputOptions,
-    Partial<Record<'template' | 'engine' | 'seconds' | 'rate', string>> {
+    Partial<Record<(typeof SETTINGS)[number], string>> {
   readonly check?: boolean
+  readonly keys?: boolean
 }
 
 /** Checks the options, and adds their defaults. @throws UsageError */
 export function demoOptions(typed: TypedOptions): DemoOptions {
   const check = typed.check === true
+  const keys = typed.keys === true
   const output = formatOf(typed)
+  if (check && keys) throw new UsageError('give only one of --check and --keys')
   if (output === 'json' && !check)
     throw new UsageError('-o json is for --check; without it there is nothing but a screen')
-  return {
+  const options = {
     check,
+    keys,
     output,
     template: toChoice('--template', typed.template ?? 'slots', TEMPLATES),
     engine: toChoice('--engine', typed.engine ?? 'muster', ENGINES),
     seconds: toInteger('seconds', typed.seconds ?? '60', 35, 3600),
     ratePerSecond: toInteger('rate', typed.rate ?? (check ? '600' : '50'), 1, 5000),
   }
+  const given = SETTINGS.find(name => typed[name] !== undefined)
+  if (given !== undefined && !check && !keys)
+    throw new UsageError(`--${given} is for --check${given === 'seconds' ? '' : ' and --keys'}`)
+  return options
 }

@@ -5,6 +5,7 @@ import { actDocument, actTable, objections } from './act-table.ts'
 import { performActs } from './check.ts'
 import { watchLive } from './live.ts'
 import type { DemoOptions } from './options.ts'
+import { tellStory } from './story.ts'
 import { EXIT } from '../../src/cli/output/exit.ts'
 import { print, printJson } from '../../src/cli/output/output.ts'
 import type { DemoTier } from '../harness/demo-tier.ts'
@@ -35,6 +36,8 @@ export async function runDemo(options: DemoOptions): Promise<number> {
 
 async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<number> {
   await using scope = new Scope()
+  if (!options.check && !options.keys)
+    return await tellStory({ scope, clock, random: systemRandom }, signal)
   const { engine, template } = options
   const tier = await openTier(
     { engine, template, servers: SERVERS },

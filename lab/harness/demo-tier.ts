@@ -14,12 +14,12 @@ import { apiRequest, NotFoundError } from '../../src/api/index.ts'
 import { type Clock, identify, type ProcessIdentity, signalProcess } from '../../src/base/index.ts'
 import { get } from './get.ts'
 import { carefulTemplate, handWrittenTemplate } from './demo-templates.ts'
-import { MARK, sweep } from './leftovers.ts'
+import { MARK, processesWith, sweep } from './leftovers.ts'
 import { programPath, WEBAPP } from './programs.ts'
 import type { TestProcess } from './test-process.ts'
 import { canListen } from './ports.ts'
 import { untilGone } from './processes.ts'
-import { type Ports, Tier, type TierAgent } from './tier.ts'
+import { type MusterConfig, type Ports, Tier, type TierAgent } from './tier.ts'
 
 export interface DemoConfig {
   readonly directory: string
@@ -49,6 +49,8 @@ export interface DemoServer {
   readonly gossiper: TestProcess | undefined
 }
 
+/** A variable that an agent of `addHost` passes on to all its processes. */
+const HOST_MARK = 'DEMO_HOST_OF_MUSTER'
 const HOST_LAST = 250
 /**
  * A crashed server keeps its slot for a while. With this many slots, an hour of crashes needs no
@@ -312,6 +314,19 @@ export class DemoTier extends Tier {
       identity => identity !== undefined,
     )
     for (const identity of all) signalProcess(identity, 'SIGKILL')
+    await untilGone(this.#clock, all)
+  }
+
+  /** Starts an agent with any configuration, which `killHost` can kill with all its processes. */
+  addHost(name: string, host: number, config: MusterConfig): TierAgent {
+    return this.muster(name, host, config, { [HOST_MARK]: `${this.#config.run}/${name}` })
+  }
+
+  /** Kills an agent of `addHost` and all its processes with SIGKILL. Resolves when they are gone. */
+  async killHost({ name, process: { identity } }: TierAgent): Promise<void> {
+    signalProcess(identity, 'SIGSTOP') // or it would tell the balancer that its replicas have died
+    const all = processesWith(HOST_MARK, `${this.#config.run}/${name}`)
+    for (const member of all) signalProcess(member, 'SIGKILL')
     await untilGone(this.#clock, all)
   }
 

@@ -1,6 +1,12 @@
 import { spawn } from 'node:child_process'
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
-import { type Clock, identify, signalProcess, sleep } from '../../src/base/index.ts'
+import {
+  type Clock,
+  identify,
+  type ProcessIdentity,
+  signalProcess,
+  sleep,
+} from '../../src/base/index.ts'
 
 /**
  * An environment variable of every process that a demo starts, directly or not. It identifies
@@ -17,7 +23,7 @@ const SWEEP_EVERY_MS = 50
 export async function sweep(run: string, directory: string, clock: Clock): Promise<void> {
   const untilMs = clock.nowMs() + SWEEP_MS_MAX
   for (;;) {
-    const found = processesOf(run)
+    const found = processesWith(MARK, run)
     if (found.length === 0 || clock.nowMs() > untilMs) break
     for (const identity of found) signalProcess(identity, 'SIGKILL')
     await sleep(clock, SWEEP_EVERY_MS)
@@ -25,8 +31,9 @@ export async function sweep(run: string, directory: string, clock: Clock): Promi
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
 }
 
-function processesOf(run: string) {
-  const mark = `${MARK}=${run}`
+/** The processes that have this variable in their environment. */
+export function processesWith(name: string, value: string): ProcessIdentity[] {
+  const mark = `${name}=${value}`
   return readdirSync('/proc')
     .filter(name => /^\d+$/.test(name))
     .flatMap(name => {

@@ -21,6 +21,13 @@ export interface TierOptions {
   readonly ownHaproxy?: string
 }
 
+interface TierDeps {
+  readonly scope: Scope
+  readonly clock: Clock
+  readonly random: Random
+  readonly say: (sentence: string) => void
+}
+
 const START_MS_MAX = 120_000
 /** Unix socket paths have a limit of 108 bytes, and the agents add to this path. */
 const DIRECTORY_BYTES_MAX = 40
@@ -32,20 +39,11 @@ const DIRECTORY_BYTES_MAX = 40
  */
 export async function openTier(
   options: TierOptions,
-  deps: { scope: Scope; clock: Clock; random: Random; say: (sentence: string) => void },
+  deps: TierDeps,
   signal: AbortSignal,
 ): Promise<DemoTier> {
-  const { scope, clock, random, say } = deps
-  const ips = Array.from({ length: options.servers + 4 }, (_, i) => `127.0.0.${i + 1}`)
-  const ports = await freePorts(ips, say)
-  const directory = mkdtempSync(
-    join(tmpdir().length > DIRECTORY_BYTES_MAX ? '/tmp' : tmpdir(), 'muster-demo-'),
-  )
-  const run = Buffer.from(random.bytes(8)).toString('hex')
-  const { engine, diesAtOnce = false } = options
-  const tier = new DemoTier({ directory, run, ports, engine, diesAtOnce }, clock)
-  scope.defer(startGuard(tier.program, run, directory))
-  scope.use(tier)
+  const { clock, say } = deps
+  const tier = await emptyTier(options, deps)
   if (options.ownHaproxy !== undefined) tier.installHaproxy(options.ownHaproxy)
   const balancer = tier.startBalancer(options.template)
   for (let i = 0; i < options.servers; i++) await tier.addServer()
@@ -61,6 +59,23 @@ export async function openTier(
     })
   }
   return tier
+}
+
+/** Finds free ports for a tier, and starts no agent. All that it starts later ends as with `openTier`. */
+export async function emptyTier(
+  options: Pick<TierOptions, 'engine' | 'servers' | 'diesAtOnce'>,
+  { scope, clock, random, say }: TierDeps,
+): Promise<DemoTier> {
+  const ips = Array.from({ length: options.servers + 4 }, (_, i) => `127.0.0.${i + 1}`)
+  const ports = await freePorts(ips, say)
+  const directory = mkdtempSync(
+    join(tmpdir().length > DIRECTORY_BYTES_MAX ? '/tmp' : tmpdir(), 'muster-demo-'),
+  )
+  const run = Buffer.from(random.bytes(8)).toString('hex')
+  const { engine, diesAtOnce = false } = options
+  const tier = new DemoTier({ directory, run, ports, engine, diesAtOnce }, clock)
+  scope.defer(startGuard(tier.program, run, directory))
+  return scope.use(tier)
 }
 
 /** Asks the site until every server has answered. Then waits for the API of the balancer's agent. */

@@ -21,7 +21,8 @@ export async function freePorts(
   return { site, stats, web, gossip, rpc }
 }
 
-async function freePort(
+/** Finds a port from `wanted` on that is free on all `ips`, and is none of `used`. */
+export async function freePort(
   purpose: string,
   wanted: number,
   ips: readonly string[],

@@ -197,7 +197,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'demo',
-      description: 'run a balancer and three servers on this machine, under load',
+      description: 'show on this machine how replicas follow the traffic, and replace a killed host',
       load: () => import('../../lab/demo/command.ts'),
     },
   ],

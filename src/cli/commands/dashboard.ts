@@ -46,7 +46,7 @@ async function runDashboard(options: DashboardOptions): Promise<void> {
   printMessage(['', ...linkAdvice(key)].join('\n'))
 }
 
-function linkOf({ origin, address, secret }: NewKey): string {
+export function linkOf({ origin, address, secret }: NewKey): string {
   const base = origin ?? (address && `http://${formatAddress(fromThisHost(address))}`)
   return `${base}/#code=${secret}`
 }

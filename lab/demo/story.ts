@@ -1,0 +1,215 @@
+/**
+ * The story of `muster demo`: the traffic rises, a host is killed, the traffic falls. The demo says
+ * only what it does and what it measures. All other lines are the agents' own sentences.
+ */
+import { placesOf } from '../../src/api/index.ts'
+import {
+  type Clock,
+  formatCount,
+  messageOf,
+  type Random,
+  type Scope,
+  sleep,
+} from '../../src/base/index.ts'
+import { EXIT } from '../../src/cli/output/exit.ts'
+import { print, printMessage } from '../../src/cli/output/output.ts'
+import { withDeadline } from '../harness/deadline.ts'
+import type { DemoTier } from '../harness/demo-tier.ts'
+import { emptyTier } from '../harness/open-tier.ts'
+import { freePort } from '../harness/ports.ts'
+import type { TierAgent } from '../harness/tier.ts'
+import { findObjections, type Load, type LoadStats, startLoad } from '../load/index.ts'
+import { Narrator } from './narrator.ts'
+import { HOSTS, type Replicas, SCALE, StoryRing } from './story-ring.ts'
+
+const CALM_PER_SECOND = 20
+const BUSY_PER_SECOND = 100
+/** The replicas that `BUSY_PER_SECOND` fills. */
+const BUSY_REPLICAS = 5
+/** The traffic rises in so many steps, one each second. */
+const RISE_STEPS = 15
+/** Time to read, and to look at the dashboard. */
+const PAUSE_MS = 12_000
+/** A step that takes longer has failed. */
+const STEP_MS_MAX = 90_000
+const POLL_MS = 200
+const RETELL_MS = 1000
+const DASHBOARD_PORT = 7375
+
+/** @returns the exit code */
+export async function tellStory(
+  deps: { scope: Scope; clock: Clock; random: Random },
+  signal: AbortSignal,
+): Promise<number> {
+  const { scope, clock, random } = deps
+  // The link comes first, and it has the port. So nothing is said about ports that are taken.
+  const say = () => {}
+  const tier = await emptyTier({ engine: 'muster', servers: HOSTS }, { ...deps, say })
+  const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [tier.ip(1)], [], say)
+  const story = new Story(tier, new StoryRing(tier, dashboardPort, random), deps, signal)
+  const objections = await story.tell()
+  for (const objection of objections) printMessage(`failed: ${objection}`)
+  return objections.length === 0 ? EXIT.ok : EXIT.failed
+}
+
+class Story {
+  readonly #tier: DemoTier
+  readonly #ring: StoryRing
+  readonly #deps: { scope: Scope; clock: Clock; random: Random }
+  readonly #signal: AbortSignal
+  readonly #narrator = new Narrator(print)
+
+  constructor(
+    tier: DemoTier,
+    ring: StoryRing,
+    deps: { scope: Scope; clock: Clock; random: Random },
+    signal: AbortSignal,
+  ) {
+    this.#tier = tier
+    this.#ring = ring
+    this.#deps = deps
+    this.#signal = signal
+  }
+
+  /** @returns the reasons why the demo has failed. Empty if it has not */
+  async tell(): Promise<string[]> {
+    const objections: string[] = []
+    let load: Load | undefined
+    try {
+      load = await this.#begin()
+      await this.#rise(load)
+      await this.#killHost(load)
+      await this.#fall(load)
+    } catch (failure) {
+      this.#signal.throwIfAborted()
+      objections.push(messageOf(failure))
+      for (const { name } of [this.#ring.balancer, ...this.#ring.hosts])
+        printMessage(`--- ${name}\n${this.#tier.lastLinesOf(name)}`)
+    }
+    if (load === undefined) return objections
+    await load.stop()
+    load.reconcile(this.#tier.executed())
+    const stats = load.stats()
+    for (const sentence of resultOf(stats)) this.#say(sentence)
+    return [...objections, ...findObjections(stats)]
+  }
+
+  async #begin(): Promise<Load> {
+    const { site } = this.#tier
+    const link = await this.#poll('the balancer did not start', () =>
+      this.#ring.dashboardLink().catch(() => undefined),
+    )
+    print(`Dashboard  ${link}`)
+    print(`Site       ${site}`)
+    const settings = Object.entries(SCALE).map(([key, value]) => `${key}: ${value}`)
+    print(
+      `A balancer and ${HOSTS} hosts run on this machine. web has scale: { ${settings.join(', ')} }\n`,
+    )
+    await this.#poll('the first replicas did not start', async () => {
+      const replicas = await this.#ring.replicas()
+      return replicas?.report.hosts.length === HOSTS && isComplete(replicas) ? replicas : undefined
+    })
+    this.#narrator.begin()
+    const config = { url: `${site}work`, ratePerSecond: CALM_PER_SECOND, echo: true }
+    const load = this.#deps.scope.use(startLoad(config, this.#deps, this.#signal))
+    this.#say(`Sending ${CALM_PER_SECOND} requests/s.`)
+    await this.#pause(PAUSE_MS)
+    await this.#sayStatus('the replicas did not settle', () => true)
+    return load
+  }
+
+  async #rise(load: Load): Promise<void> {
+    this.#say(`The traffic rises to ${BUSY_PER_SECOND} requests/s.`)
+    for (let step = 1; step <= RISE_STEPS; step++) {
+      load.rateFactor = 1 + (BUSY_PER_SECOND / CALM_PER_SECOND - 1) * (step / RISE_STEPS)
+      await this.#pause(1000)
+    }
+    await this.#pause(PAUSE_MS)
+    await this.#sayStatus('too few replicas were added', ({ report }) => report.number >= BUSY_REPLICAS)
+  }
+
+  async #killHost(load: Load): Promise<void> {
+    const { clock } = this.#deps
+    const before = await this.#until('the replicas did not settle', () => true)
+    const fullest = before.report.hosts.reduce((a, b) => (b.serving > a.serving ? b : a))
+    const victim = this.#ring.hosts.find(({ name }) => name === fullest.name) as TierAgent
+    const ip = victim.address.replace(/\d+$/, '')
+    this.#say(`kill -9 of ${victim.name}: its agent and ${formatCount(fullest.serving, 'replica')}.`)
+    const killedAtMs = clock.nowMs()
+    load.killBegins()
+    await this.#ring.kill(victim).finally(() => load.killEnds())
+    const { inTraffic } = await this.#until(
+      `the replicas of ${victim.name} were not replaced`,
+      ({ inTraffic }) => !inTraffic.some(address => address.startsWith(ip)),
+    )
+    const seconds = ((clock.nowMs() - killedAtMs) / 1000).toFixed(1)
+    this.#say(`${inTraffic.length} replicas take requests again, ${seconds} s after the kill.`)
+    await this.#pause(PAUSE_MS)
+  }
+
+  async #fall(load: Load): Promise<void> {
+    this.#say(`The traffic falls to ${CALM_PER_SECOND} requests/s.`)
+    load.rateFactor = 1
+    await this.#sayStatus('the replicas did not go', ({ report }) => report.number === SCALE.min)
+  }
+
+  #say(sentence: string): void {
+    this.#narrator.say('demo', sentence)
+  }
+
+  /** Does what `#until` does, and then prints the lines of `muster status`. */
+  async #sayStatus(failure: string, isSo: (replicas: Replicas) => boolean): Promise<void> {
+    const { report } = await this.#until(failure, isSo)
+    this.#narrator.say('status', `${report.sentence} ${placesOf(report.hosts)}.`)
+  }
+
+  /** Waits until `isSo` holds and the number in force is in traffic. Retells the histories meanwhile. */
+  #until(failure: string, isSo: (replicas: Replicas) => boolean): Promise<Replicas> {
+    return this.#poll(failure, async () => {
+      const replicas = await this.#ring.replicas()
+      await this.#retell()
+      return replicas !== undefined && isComplete(replicas) && isSo(replicas) ? replicas : undefined
+    })
+  }
+
+  async #pause(ms: number): Promise<void> {
+    const { clock } = this.#deps
+    const endMs = clock.nowMs() + ms
+    while (clock.nowMs() < endMs) {
+      await sleep(clock, Math.min(RETELL_MS, endMs - clock.nowMs()), this.#signal)
+      await this.#retell()
+    }
+  }
+
+  #retell(): Promise<void> {
+    return this.#narrator.retell(this.#ring.balancer, this.#ring.hosts)
+  }
+
+  /** Repeats `ask` until it has an answer. @throws an error that begins with `failure` */
+  async #poll<T>(failure: string, ask: () => Promise<T | undefined>): Promise<T> {
+    const { clock } = this.#deps
+    return await withDeadline(clock, STEP_MS_MAX, this.#signal, async signal => {
+      for (;;) {
+        const answer = await ask()
+        if (answer !== undefined) return answer
+        await sleep(clock, POLL_MS, signal)
+      }
+    }).catch((cause: unknown) => {
+      throw new Error(`${failure}: ${messageOf(cause)}`, { cause })
+    })
+  }
+}
+
+function isComplete({ report, inTraffic }: Replicas): boolean {
+  return inTraffic.length === report.number && report.serving === report.number
+}
+
+function resultOf({ sent, lost, doubled, unknown }: LoadStats): string[] {
+  const counts = `${sent} requests: ${lost} lost, ${doubled} ran twice.`
+  if (unknown === 0) return [counts]
+  const posts = formatCount(unknown, 'POST')
+  return [
+    `${posts} got an error at the kill, because a POST that may have run is not repeated.`,
+    counts,
+  ]
+}
