@@ -23,20 +23,27 @@ interface Watched {
 export class Liveness {
   readonly #watched = new Map<string, Watched>()
   #world: World | undefined
+  #balancers: readonly Pick<Peer, 'name' | 'balancer'>[] = []
 
   /** Takes the news, and asks the hosts that a balancer has found down. */
   update(world: World, pass: Pass): void {
     this.#world = world
-    const names = new Set(world.peers.map(peer => peer.name))
-    for (const name of this.#watched.keys()) if (!names.has(name)) this.#watched.delete(name)
+    if (world.services.length === 0) return this.reset()
     for (const peer of world.peers) this.#see(peer, pass)
+    if (this.#watched.size > world.peers.length)
+      for (const name of this.#watched.keys())
+        if (!world.peers.some(peer => peer.name === name)) this.#watched.delete(name)
+    this.#balancers = [
+      { name: world.self, balancer: world.balancer },
+      ...world.peers.filter(peer => peer.status === 'alive'),
+    ].filter(node => node.balancer !== undefined)
     for (const watched of this.#watched.values()) this.#judge(watched, world, pass)
   }
 
-  /** Begins to ask a host whether it is there. Only a host that shares a service with this one can answer. */
+  /** Begins to ask a host or a balancer whether it is there. */
   doubt(host: string, pass: Pass): void {
     const watched = this.#watched.get(host)
-    if (watched === undefined || this.#sharedService(watched.peer) === undefined) return
+    if (watched === undefined) return
     if (pass.hasReached(watched.heardAtMs + ASK_AGAIN_MS))
       watched.probe ??= { tries: 0, nextAtMs: pass.nowMs, isSilent: false }
   }
@@ -51,12 +58,12 @@ export class Liveness {
       pass.wakeAt(probe.nextAtMs)
       due.push(peer)
     }
-    for (const [service, peers] of groupBy(due, peer => this.#sharedService(peer)))
-      if (service !== undefined)
-        pass.ask(
-          service,
-          peers.map(peer => peer.name),
-        )
+    for (const [service, peers] of groupBy(due, peer => this.#sharedService(peer))) {
+      const names = peers.map(peer => peer.name)
+      if (service !== undefined) pass.ask(service, names)
+      // A balancer without the service answers with an empty share. An ask to many nodes would reach only hosts.
+      else for (const name of names) pass.ask(this.#world?.services[0]?.name ?? '', [name])
+    }
   }
 
   heard(host: string, nowMs: number): void {
@@ -107,7 +114,9 @@ export class Liveness {
     watched.peer = peer
     const isAlive = peer.status === 'alive'
     const hasNews = probe !== undefined && !haveSameShares(peer, before)
-    if (isAlive && (before.status !== 'alive' || (isLost && hasNews))) watched.returns.add(pass.nowMs)
+    const hasBooted = peer !== before && isSettling(peer) && !isSettling(before)
+    if (isAlive && (before.status !== 'alive' || (isLost && hasNews) || hasBooted))
+      watched.returns.add(pass.nowMs)
     if (!isAlive || hasNews) Object.assign(watched, { probe: undefined, isLost: false })
     else if (probe !== undefined && probe.tries >= TRIES && pass.nowMs >= probe.nextAtMs)
       probe.isSilent = true
@@ -128,21 +137,18 @@ export class Liveness {
   }
 
   #witnesses(host: string): { name: string; saysDown: boolean }[] {
-    if (this.#world === undefined) return []
-    const { self, balancer, peers } = this.#world
-    const others = peers.filter(
-      peer => peer.balancer !== undefined && peer.status === 'alive' && !this.isSilent(peer.name),
-    )
-    return [{ name: self, balancer }, ...others].flatMap(node =>
-      node.balancer === undefined || node.name === host
-        ? []
-        : { name: node.name, saysDown: node.balancer.isDown(host) },
-    )
+    return this.#balancers
+      .filter(({ name }) => name !== host && !this.isSilent(name))
+      .map(({ name, balancer }) => ({ name, saysDown: balancer?.isDown(host) === true }))
   }
 
   #sharedService(peer: Peer): string | undefined {
     return this.#world?.services.find(service => peer.shares.has(service.name))?.name
   }
+}
+
+function isSettling({ shares }: Peer): boolean {
+  return [...shares.values()].some(share => share.isSettling)
 }
 
 function haveSameShares({ shares: a }: Peer, { shares: b }: Peer): boolean {

@@ -15,10 +15,10 @@ interface NumberSources {
  */
 export function numberInForce({ override, shares, balancers }: NumberSources): number {
   if (override !== undefined) return Math.min(override, REPLICAS_MAX)
-  const pools = [...new Set(shares.flatMap(share => share.pool ?? []))]
+  const pools = [...new Set(shares.map(share => share.pool))].filter(pool => pool !== undefined)
   const wanted = balancers.flatMap(balancer => pools.flatMap(pool => balancer.wanted.get(pool) ?? []))
-  // A host that has just booted remembers an old number. That counts only if nobody knows better.
-  const settled = shares.filter(share => !share.isSettling)
+  // A host that has just booted has an old number, or none yet. That counts only if nobody knows better.
+  const settled = shares.filter(share => !share.isSettling && share.number > 0)
   const last = (settled.length > 0 ? settled : shares).map(share => share.number)
   const min = highest(shares.map(share => share.min))
   const max = highest(shares.map(share => share.max))

@@ -71,8 +71,7 @@ export class Placement {
 
   /** Tells that this agent was suspended, or was held for failed. All that it knows may be old. */
   wasAway(nowMs: number): void {
-    // One absence is often noticed twice: by the clock, and by gossip. Gossip also tells a rebooted host.
-    if (nowMs >= Math.max(this.#wokeAtMs, this.#bootedAtMs) + SETTLE_MS) this.#returns.add(nowMs)
+    this.#returns.add(nowMs)
     this.#wokeAtMs = nowMs
     this.#liveness.reset()
     for (const service of this.#services.values()) service.wasAway()

@@ -65,10 +65,10 @@ export class ServicePlacement {
     this.#number = numberInForce({
       override: own.override,
       shares: [
-        { ...own, number: last, isSettling },
-        ...living.flatMap(peer => peer.shares.get(own.name) ?? []),
+        { min: own.min, max: own.max, pool: own.pool, number: last, isSettling },
+        ...living.map(peer => peer.shares.get(own.name)).filter(share => share !== undefined),
       ],
-      balancers: [world, ...living].flatMap(node => node.balancer ?? []),
+      balancers: [world, ...living].map(node => node.balancer).filter(view => view !== undefined),
     })
   }
 
@@ -103,10 +103,10 @@ export class ServicePlacement {
     if (situation.isSettling) return next
 
     this.#isMoving &&= share.starting > 0 && leaveRankOf(share) === 0
-    const needed = neededOf(view)
-    const startsNeeded = Math.max(0, needed.starting + Number(this.#isMoving))
+    // Of two starts for one place, the slower one stops.
+    const startsNeeded = Math.max(0, openPlaces(view) + Number(this.#isMoving))
     stop('starting', share.starting - startsNeeded, { code: 'not-needed' })
-    stop('failed', share.failed - Math.max(0, needed.failed), { code: 'starts-fail' })
+    stop('failed', failedToStop(view), { code: 'starts-fail' })
     stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
 
     const receiver = isAtRest(view) ? receiverOfMove(own.name, view.hosts) : undefined
@@ -219,16 +219,19 @@ export class ServicePlacement {
   }
 
   #takeNews(hosts: readonly Host[], nowMs: number): void {
-    const before = this.#seen
-    this.#seen = new Map()
     for (const { name, share } of hosts) {
-      const last = before.get(name)
-      const isNews = last === undefined || !isSameShare(share, last.share)
-      if (isNews) this.#newsAtMs = nowMs
-      this.#seen.set(name, isNews ? { share, sinceMs: nowMs } : last)
+      const last = this.#seen.get(name)
+      if (last !== undefined && isSameShare(share, last.share)) {
+        last.share = share
+        continue
+      }
+      this.#seen.set(name, { share, sinceMs: nowMs })
+      this.#newsAtMs = nowMs
     }
-    for (const [name, { share }] of before) {
-      if (this.#seen.has(name)) continue
+    if (this.#seen.size === hosts.length) return
+    for (const [name, { share }] of this.#seen) {
+      if (hosts.some(host => host.name === name)) continue
+      this.#seen.delete(name)
       this.#newsAtMs = nowMs
       if (share.serving > 0) this.#shortage.lose(name)
     }
@@ -244,16 +247,24 @@ export class ServicePlacement {
   }
 }
 
-/**
- * Returns how many of this host's starting and failed replicas are still of use. Of two starts for one
- * place, the slower one stops. A failed replica stays until another one has taken its place.
- */
-function neededOf({ hosts, self, number }: View): { starting: number; failed: number } {
+/** Returns the places that this host's starting and failed replicas could still fill. */
+function openPlaces({ hosts, self, number }: View): number {
   const rank = leaveRankOf(self.share)
   const better = hosts.filter(host => leaveRankOf(host.share) < rank)
-  const equal = hosts.filter(host => leaveRankOf(host.share) === rank)
-  const starting = number - total([...better, ...equal], 'serving') - total(better, 'starting')
-  return { starting, failed: starting - total(equal, 'starting') }
+  const noWorse = hosts.filter(host => leaveRankOf(host.share) <= rank)
+  return number - total(noWorse, 'serving') - total(better, 'starting')
+}
+
+/**
+ * A failed replica stays until its replacement serves, because the supervisor keeps trying, and it may serve between
+ * its crashes. If the replacement has failed, too, both give way to the next start. So failed replicas do not pile up.
+ */
+function failedToStop(view: View): number {
+  const { hosts, self } = view
+  if (self.share.failed === 0) return 0
+  const open = openPlaces(view)
+  const equal = hosts.filter(host => leaveRankOf(host.share) === leaveRankOf(self.share))
+  return Math.min(total(equal, 'failed') - open, self.share.failed - (open - total(equal, 'starting')))
 }
 
 function isAtRest({ hosts, number }: View): boolean {

@@ -156,7 +156,10 @@ export type Effect =
   | { readonly kind: 'start'; readonly service: string; readonly cause: Cause }
   /** Drains the replica if it serves. In the next `World` it must be `stopping`, or gone. */
   | { readonly kind: 'stop'; readonly service: string; readonly replica: string; readonly cause: Cause }
-  /** Asks hosts directly for their share as it is now. Each answer goes to `Placement.answered`. */
+  /**
+   * Asks nodes directly for their share as it is now. Each answer goes to `Placement.answered`.
+   * A node without the service answers with `emptyShare()`, which shows that it lives.
+   */
   | {
       readonly kind: 'ask'
       readonly id: number
@@ -164,6 +167,8 @@ export type Effect =
       readonly hosts: readonly string[]
     }
 
+const SHARE_KEYS = Object.keys(emptyShare()) as (keyof Share)[]
+
 export function isSameShare(a: Share, b: Share | undefined): boolean {
-  return a === b || (Object.keys(a) as (keyof Share)[]).every(key => a[key] === b?.[key])
+  return a === b || SHARE_KEYS.every(key => a[key] === b?.[key])
 }

@@ -384,7 +384,8 @@ export class Scheduler {
   }
 
   #answer(service: string): Promise<Share> | undefined {
-    if (!this.#services.has(service)) return undefined
+    // A balancer is asked, too. If it were silent, the hosts would not wait for its verdict.
+    if (!this.#services.has(service)) return Promise.resolve(emptyShare())
     this.#pass()
     const share = this.#shares.get(service)
     return share && Promise.resolve(share)
