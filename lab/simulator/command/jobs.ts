@@ -9,18 +9,21 @@ import {
   type Swarm,
   swarm,
 } from '../index.ts'
+import { type PlacementOutcome, type PlacementRun, runPlacement } from '../placement/random-run.ts'
 
 /** One ring to simulate. A process simulates one ring at a time. */
 export type Job =
   | { readonly kind: 'swarm'; readonly ring: Swarm }
   | { readonly kind: 'scenario'; readonly scenario: Scenario; readonly seed: number }
   | { readonly kind: 'scale'; readonly run: ScaleRun }
+  | { readonly kind: 'placement'; readonly run: PlacementRun }
 
 /** The result of each kind of job. */
 export interface Results {
   swarm: Outcome
   scenario: Report
   scale: ScaleResult
+  placement: PlacementOutcome
 }
 
 /** Simulates one ring. @param onStep is called many times meanwhile */
@@ -32,5 +35,7 @@ export function perform(job: Job, onStep: () => void): Results[Job['kind']] {
       return runScenario(job.scenario, job.seed, onStep)
     case 'scale':
       return runScale(job.run, onStep)
+    case 'placement':
+      return runPlacement(job.run, onStep)
   }
 }

@@ -3,6 +3,7 @@ import { CommanderError } from 'commander'
 import { EXIT, fail } from '../../../src/cli/output/exit.ts'
 import { runLifeguardStudy } from './lifeguard-run.ts'
 import { simProgram } from './options.ts'
+import { runPlacementTests } from './placement-run.ts'
 import { runScaleStudy } from './scale-run.ts'
 import { runScenarioCommand } from './scenario-run.ts'
 import { runSwarm } from './swarm-run.ts'
@@ -13,6 +14,7 @@ const runs = {
   scenario: runScenarioCommand,
   lifeguard: runLifeguardStudy,
   scale: runScaleStudy,
+  placement: runPlacementTests,
   traffic: runTrafficStudy,
 }
 

@@ -10,6 +10,7 @@ async function read(...args: string[]): Promise<object | undefined> {
     scenario: note('scenario'),
     lifeguard: note('lifeguard'),
     scale: note('scale'),
+    placement: note('placement'),
     traffic: note('traffic'),
   })
   for (const command of [sim, ...sim.commands])

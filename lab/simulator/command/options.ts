@@ -45,6 +45,11 @@ export interface StudyOptions extends Pick<RunOptions, 'jobs' | 'output'> {
   readonly full?: boolean
 }
 
+/** Options of the random tests of placement. */
+export interface PlacementOptions extends RunOptions {
+  readonly trustGossip?: boolean
+}
+
 /** Options of the study of scaling. */
 export interface TrafficOptions extends OutputOptions {
   /** The seconds until a new replica serves. */
@@ -58,6 +63,7 @@ export interface Runs {
   scenario(options: ScenarioOptions): Promise<void>
   lifeguard(options: StudyOptions): Promise<void>
   scale(options: StudyOptions): Promise<void>
+  placement(options: PlacementOptions): Promise<void>
   traffic(options: TrafficOptions): Promise<void>
 }
 
@@ -94,6 +100,7 @@ More: docs/simulation.md`,
     'the sizes of the rings (default: 10,100,1000)',
     list => list.split(',').map(text => toInteger('members', text, 4, MEMBERS_MAX)),
   )
+  addPlacement(sim, runs)
   addTraffic(sim, runs)
   return sim
 }
@@ -167,6 +174,23 @@ function addScenario(sim: Command, runs: Runs): void {
     ])
     return runs.scenario({ file, flags: Object.fromEntries(flags), jobs, output })
   })
+}
+
+function addPlacement(sim: Command, runs: Runs): void {
+  const command = sim
+    .command('placement')
+    .summary('random tests: after overlapping faults, the hosts must run exactly N replicas')
+    .description(
+      'Runs 2 to 50 hosts through 20 overlapping events, then through planned ones. They must come back to exactly N ' +
+        'replicas, and no drain or planned event may leave too few. --seed prints each event, start and stop.',
+    )
+    .option(
+      '--trust-gossip',
+      'hosts do not ask each other before a drain; shows that the check can fail',
+    )
+  withRunOptions(command, { seeds: '20', from: '1' }).action((options: PlacementOptions) =>
+    runs.placement(options),
+  )
 }
 
 function addTraffic(sim: Command, runs: Runs): void {

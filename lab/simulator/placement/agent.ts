@@ -1,0 +1,227 @@
+import type { Timer } from '../../../src/base/index.ts'
+import {
+  balancerViewIn,
+  downTags,
+  shareTags,
+  sharesIn,
+  wantedTags,
+} from '../../../src/cluster/index.ts'
+import {
+  type Effect,
+  emptyShare,
+  type OwnService,
+  type Peer,
+  Placement,
+  readSavedPlacement,
+  type Share,
+  type World,
+} from '../../../src/placement/index.ts'
+import { BALANCER_ROLE } from '../../../src/cluster/tags/tags.ts'
+import type { Tags } from '../../../src/serf/index.ts'
+import type { SimulatedMember } from '../simulated-member.ts'
+import type { Fleet, Service } from './fleet.ts'
+import { HealthChecks } from './health-checks.ts'
+import type { Machine } from './machine.ts'
+
+/** The news of this time make one pass. With 1 ms, a run of 50 hosts takes several times as long. */
+const WAKE_MS = 20
+const CHECK_MS = 100
+const JOIN_ALONE_MS = 1_000
+const JOIN_MS = 30_000
+/** An agent notices a sleep that is longer than this. */
+const SLEEP_MS = 3_000
+
+/** Does the scheduler's work: it connects the real `Placement` with real gossip and a machine's replicas. */
+export class Agent {
+  shares: ReadonlyMap<string, Share> = new Map()
+  readonly #fleet: Fleet
+  readonly #machine: Machine
+  readonly #member: SimulatedMember
+  readonly #placement: Placement
+  readonly #peers = new Map<string, Peer>()
+  /** The members that have changed since the last pass. */
+  readonly #changed = new Set<string>()
+  #balancerTags: Tags = {}
+  #balancer: World['balancer']
+  #tagsJson = ''
+  #timer: Timer | undefined
+  #isWoken = false
+  #isAlone = false
+  #isStopped = false
+
+  constructor(fleet: Fleet, machine: Machine) {
+    this.#fleet = fleet
+    this.#machine = machine
+    this.#member = fleet.ring.start(machine.name)
+    const { disk } = machine
+    const nowMs = fleet.clock.nowMs()
+    const saved = disk && readSavedPlacement(JSON.parse(JSON.stringify(disk.saved)), nowMs - disk.atMs)
+    this.#placement = new Placement(saved, nowMs)
+    if (machine.isBalancer) this.#check(new HealthChecks(fleet, machine.name))
+    this.#pass()
+    this.#join()
+  }
+
+  wake(): void {
+    if (this.#isWoken) return
+    this.#isWoken = true
+    this.#after(WAKE_MS, () => {
+      this.#isWoken = false
+      this.#pass()
+    })
+  }
+
+  noteChange(member: string): void {
+    this.#changed.add(member)
+    this.wake()
+  }
+
+  noteSleep(sleptMs: number): void {
+    if (sleptMs > SLEEP_MS) this.#placement.wasAway(this.#fleet.clock.nowMs())
+    this.wake()
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#timer?.cancel()
+    this.#fleet.ring.stop(this.#machine.name)
+  }
+
+  #after(delayMs: number, action: () => void): void {
+    this.#machine.after(delayMs, () => this.#isStopped || action())
+  }
+
+  #join(): void {
+    const { ring, random } = this.#fleet
+    const strangers = ring.running.filter(
+      ({ name }) => name !== this.#machine.name && !this.#peers.has(name),
+    )
+    const member = strangers[random.below(Math.max(1, strangers.length))]
+    if (member !== undefined) this.#member.join(member.address)
+    this.#after(this.#peers.size === 0 ? JOIN_ALONE_MS : JOIN_MS, () => this.#join())
+  }
+
+  #check(checks: HealthChecks, lastKey = ''): void {
+    const down = checks.run(this.#peers.values())
+    const key = `${down.join()} ${[...this.#fleet.wanted].join()}`
+    if (key !== lastKey) {
+      this.#balancerTags = { role: BALANCER_ROLE, ...wantedTags(this.#fleet.wanted), ...downTags(down) }
+      this.#balancer = balancerViewIn(this.#balancerTags)
+      this.wake()
+    }
+    this.#after(CHECK_MS, () => this.#check(checks, key))
+  }
+
+  #pass(): void {
+    const { clock } = this.#fleet
+    this.#readMembers()
+    let decision = this.#placement.decide(this.#observe(), clock.nowMs())
+    while (decision.effects.map(effect => this.#perform(effect)).includes(true))
+      decision = this.#placement.decide(this.#observe(), clock.nowMs())
+    this.shares = decision.shares
+    this.#announce()
+    this.#machine.save(this.#placement)
+    this.#timer?.cancel()
+    // No pass runs without a reason, so a missing `nextAtMs` shows.
+    if (decision.nextAtMs !== undefined)
+      this.#timer = clock.at(decision.nextAtMs, () =>
+        this.#machine.run(() => this.#isStopped || this.#pass()),
+      )
+  }
+
+  #readMembers(): void {
+    for (const name of this.#changed) {
+      const member = this.#member.serf?.core.member(name)
+      if (member !== undefined && name !== this.#machine.name)
+        this.#peers.set(name, this.#fleet.peerOf(member))
+    }
+    this.#changed.clear()
+    const isAlone =
+      this.#peers.size > 1 && [...this.#peers.values()].every(({ status }) => status === 'failed')
+    if (this.#isAlone && !isAlone) this.#placement.wasAway(this.#fleet.clock.nowMs())
+    this.#isAlone = isAlone
+  }
+
+  #observe(): World {
+    const { name, isHost } = this.#machine
+    return {
+      self: name,
+      services: isHost ? this.#fleet.config.services.map(service => this.#ownService(service)) : [],
+      balancer: this.#balancer,
+      peers: [...this.#peers.values()],
+      expectsPeers: true,
+    }
+  }
+
+  #ownService({ name, pool, min, max, perHost }: Service): OwnService {
+    const { isEmptied, isOutdated } = this.#machine
+    const replicas = this.#machine.replicas.of(name)
+    const room = perHost - replicas.length
+    return {
+      name,
+      pool,
+      min,
+      max,
+      replicas,
+      room,
+      obstacle: room > 0 ? undefined : 'full',
+      isEmptied,
+      isOutdated,
+      deploy: 0,
+      override: undefined,
+      startMsMax: 60_000,
+    }
+  }
+
+  /** @returns true if the replicas have changed */
+  #perform(effect: Effect): boolean {
+    if (effect.kind === 'ask') {
+      for (const host of effect.hosts) this.#ask(effect.id, effect.service, host)
+      return false
+    }
+    this.#fleet.noteEffect(this.#machine, effect)
+    if (effect.kind === 'start') this.#machine.replicas.start(effect.service)
+    else this.#machine.replicas.stop(effect.replica)
+    return true
+  }
+
+  #ask(id: number, service: string, host: string): void {
+    const { ring, clock, config } = this.#fleet
+    const asked = this.#fleet.machine(host)
+    const take = (share: Share | undefined) => {
+      if (this.#isStopped || share === undefined) return
+      this.#placement.answered(id, host, share, clock.nowMs())
+      this.wake()
+    }
+    if (config.trustsGossip) {
+      const share = this.#peers.get(host)?.shares.get(service)
+      return this.#after(0, () => take(share && { ...share, marked: 0 }))
+    }
+    const answer = () => {
+      const share = asked.agent && asked.agent.#answer(service)
+      ring.network.packet(host, this.#machine.name, () => this.#machine.run(() => take(share)))
+    }
+    ring.network.packet(this.#machine.name, host, () => asked.run(answer))
+  }
+
+  #answer(service: string): Share | undefined {
+    if (this.#isWoken) this.#pass()
+    const share = this.shares.get(service) ?? emptyShare()
+    return sharesIn(shareTags(service, share)).get(service)
+  }
+
+  #announce(): void {
+    const tags: Tags = Object.assign(
+      {},
+      this.#balancerTags,
+      ...[...this.shares].map(([name, share]) => shareTags(name, share)),
+    )
+    const json = JSON.stringify(tags)
+    if (json === this.#tagsJson) return
+    this.#tagsJson = json
+    this.#fleet.counts.tagChanges++
+    const living = [...this.#peers.values()].filter(({ status }) => status === 'alive')
+    const directTo = this.#fleet.config.sendsDirectly ? living.map(({ name }) => name) : []
+    this.#fleet.ring.setTags(this.#machine.name, tags, directTo)
+  }
+}

@@ -1,0 +1,162 @@
+import { assert, type Random } from '../../../src/base/index.ts'
+import { peerOf } from '../../../src/cluster/index.ts'
+import type { Effect, Peer } from '../../../src/placement/index.ts'
+import type { SerfMember } from '../../../src/serf/index.ts'
+import { SimulatedRing } from '../simulated-ring.ts'
+import { sum } from '../statistics.ts'
+import type { VirtualClock } from '../virtual-clock.ts'
+import { Machine } from './machine.ts'
+
+/** A service with `scale`, which all hosts have. */
+export interface Service {
+  readonly name: string
+  readonly pool: string | undefined
+  readonly min: number
+  readonly max: number
+  readonly perHost: number
+}
+
+export interface FleetConfig {
+  readonly seed: number
+  readonly hosts: number
+  readonly balancers: number
+  /** True: the first hosts are the balancers. False: balancers have machines of their own. */
+  readonly hasBalancersOnHosts: boolean
+  readonly services: readonly Service[]
+  /** The mean time from the start of a replica until it serves. */
+  readonly startMs: number
+  /** The share of packets that are lost. */
+  readonly loss: number
+  /** False: new tags travel only by gossip, so news are often late. */
+  readonly sendsDirectly: boolean
+  /** Switches off the asks before a drain: a host takes the last announcement for the answer. */
+  readonly trustsGossip: boolean
+}
+
+/** The machines boot at random times within this time. */
+const BOOT_MS = 1_000
+/** A drain cannot know of a crash that has just happened. A silent host is trusted after 10 s. */
+const UNKNOWN_LOSS_MS = 15_000
+
+/** Hosts and balancers on a simulated ring. It knows the truth, and checks each drain against it. */
+export class Fleet {
+  readonly config: FleetConfig
+  readonly ring: SimulatedRing
+  readonly clock: VirtualClock
+  readonly random: Random
+  readonly machines: readonly Machine[]
+  readonly hosts: readonly Machine[]
+  /** The replicas that all balancers want, by pool. */
+  readonly wanted = new Map<string, number>()
+  readonly counts = { starts: 0, stops: 0, moves: 0, drains: 0, tagChanges: 0 }
+  /** A sentence for each drain that left too few replicas. */
+  readonly violations: string[] = []
+  onNews: ((line: string) => void) | undefined
+  #losses: { readonly service: string; readonly atMs: number }[] = []
+  /** Without this cache, each of 50 hosts would read each new tag. */
+  readonly #peers = new Map<string, Peer>()
+
+  constructor(config: FleetConfig) {
+    const { seed, hosts, balancers, hasBalancersOnHosts, loss } = config
+    this.config = config
+    this.ring = new SimulatedRing({ members: 0, seed, loss, serf: true })
+    this.clock = this.ring.clock
+    this.random = this.ring.random
+    const length = hasBalancersOnHosts ? hosts : hosts + balancers
+    this.machines = Array.from({ length }, (_, i) => {
+      const isBalancer = hasBalancersOnHosts ? i < balancers : i >= hosts
+      return new Machine(this, `m${i + 1}`, { isHost: i < hosts, isBalancer })
+    })
+    this.hosts = this.machines.slice(0, hosts)
+    this.ring.onChange = (observer, _, member) =>
+      this.machine(observer.name).agent?.noteChange(member.name)
+    for (const { pool, min } of config.services) if (pool !== undefined) this.wanted.set(pool, min)
+    for (const machine of this.machines)
+      this.clock.after(this.between(0, BOOT_MS), () => machine.boot())
+    this.clock.advance(BOOT_MS)
+  }
+
+  machine(name: string): Machine {
+    const machine = this.machines[Number(name.slice(1)) - 1]
+    assert(machine !== undefined, `${name} is a machine`)
+    return machine
+  }
+
+  /** Returns N. */
+  numberOf({ pool, min }: Service): number {
+    return this.wanted.get(pool ?? '') ?? min
+  }
+
+  /** Counts the serving replicas. Those of a frozen or cut host count, too. */
+  serving(service: string): number {
+    return sum(this.hosts.map(host => host.replicas.serving(service)))
+  }
+
+  /** True if each service has N serving replicas and no others, and none on a host that should have none. */
+  isExact(): boolean {
+    return this.config.services.every(service => {
+      const hosts = this.hosts.filter(host => host.replicas.of(service.name).length > 0)
+      const all = hosts.flatMap(host => host.replicas.of(service.name))
+      return (
+        all.length === this.numberOf(service) &&
+        all.every(({ state }) => state === 'serving') &&
+        hosts.every(host => !host.isEmptied && !host.isOutdated)
+      )
+    })
+  }
+
+  between(min: number, max: number): number {
+    return min + this.random.float() * (max - min)
+  }
+
+  say(line: string): void {
+    this.onNews?.(`${(this.clock.nowMs() / 1_000).toFixed(2).padStart(8)} s  ${line}`)
+  }
+
+  peerOf(member: SerfMember): Peer {
+    const key = JSON.stringify([member.name, member.status, member.tags])
+    const peer = this.#peers.get(key) ?? withCachedVerdicts(peerOf(member))
+    this.#peers.set(key, peer)
+    return peer
+  }
+
+  noteEffect({ name }: Machine, effect: Exclude<Effect, { kind: 'ask' }>): void {
+    this.counts[effect.kind === 'start' ? 'starts' : 'stops']++
+    if (effect.cause.code === 'rebalance') this.counts.moves++
+    this.say(`  ${name} ${effect.kind}s ${effect.service}: ${Object.values(effect.cause).join(' ')}`)
+  }
+
+  noteLoss(service: string): void {
+    this.#losses.push({ service, atMs: this.clock.nowMs() })
+  }
+
+  /** A drain must leave N replicas. If N has risen and the host cannot know it yet, its own number counts. */
+  noteDrain(machine: Machine, name: string): void {
+    this.counts.drains++
+    this.#losses = this.#losses.filter(({ atMs }) => atMs > this.clock.nowMs() - UNKNOWN_LOSS_MS)
+    const service = this.config.services.find(candidate => candidate.name === name)
+    assert(service !== undefined, `${name} is a service`)
+    const number = Math.min(this.numberOf(service), machine.agent?.shares.get(name)?.number ?? Infinity)
+    const left = this.serving(name)
+    if (left + this.#losses.filter(loss => loss.service === name).length >= number) return
+    this.noteViolation(`a drain on ${machine.name} left ${left} of ${number} replicas of ${name}`)
+  }
+
+  noteViolation(sentence: string): void {
+    this.violations.push(sentence)
+    this.say(`WRONG: ${sentence}`)
+  }
+}
+
+/** `isDown` computes a hash, which would take most of the time of a run. */
+function withCachedVerdicts(peer: Peer): Peer {
+  const { balancer } = peer
+  if (balancer === undefined) return peer
+  const verdicts = new Map<string, boolean>()
+  const isDown = (host: string) => {
+    const verdict = verdicts.get(host) ?? balancer.isDown(host)
+    verdicts.set(host, verdict)
+    return verdict
+  }
+  return { ...peer, balancer: { ...balancer, isDown } }
+}

@@ -1,0 +1,43 @@
+import type { Peer } from '../../../src/placement/index.ts'
+import type { Fleet } from './fleet.ts'
+
+/** HAProxy's checks take this long to find a server down, and to find it up again. */
+const FALL_MS = 1_100
+const RISE_MS = 500
+
+/** A model of one balancer's health checks. It checks each host as a whole. */
+export class HealthChecks {
+  readonly #fleet: Fleet
+  readonly #balancer: string
+  readonly #hosts = new Map<string, { isDown: boolean; confirmedAtMs: number }>()
+
+  constructor(fleet: Fleet, balancer: string) {
+    this.#fleet = fleet
+    this.#balancer = balancer
+  }
+
+  /** Checks all hosts that announce servers, and returns the living ones that are down. */
+  run(peers: Iterable<Peer>): string[] {
+    const { clock, ring, config } = this.#fleet
+    const pooled = config.services.filter(service => service.pool !== undefined)
+    const down: string[] = []
+    for (const { name, status, shares } of peers) {
+      if (!pooled.some(service => (shares.get(service.name)?.serving ?? 0) > 0)) {
+        this.#hosts.delete(name)
+        continue
+      }
+      const machine = this.#fleet.machine(name)
+      const passes =
+        machine.isRunning &&
+        pooled.some(service => machine.replicas.serving(service.name) > 0) &&
+        ring.network.connected(this.#balancer, name) &&
+        ring.network.connected(name, this.#balancer)
+      const host = this.#hosts.get(name) ?? { isDown: false, confirmedAtMs: clock.nowMs() }
+      this.#hosts.set(name, host)
+      if (clock.nowMs() - host.confirmedAtMs >= (host.isDown ? RISE_MS : FALL_MS)) host.isDown = !passes
+      if (host.isDown === !passes) host.confirmedAtMs = clock.nowMs()
+      if (host.isDown && status === 'alive') down.push(name)
+    }
+    return down
+  }
+}

@@ -1,0 +1,80 @@
+import type { Placement, SavedPlacement } from '../../../src/placement/index.ts'
+import { Agent } from './agent.ts'
+import type { Fleet } from './fleet.ts'
+import { Replicas } from './replicas.ts'
+
+/** A simulated computer: its power, its disk, its replicas, and its agent. */
+export class Machine {
+  readonly name: string
+  readonly isHost: boolean
+  readonly isBalancer: boolean
+  readonly replicas: Replicas
+  agent: Agent | undefined
+  disk: { readonly saved: SavedPlacement; readonly atMs: number } | undefined
+  isOn = false
+  isEmptied = false
+  isOutdated = false
+  readonly #fleet: Fleet
+  /** Counts the power cuts. A timer of an earlier life does nothing. */
+  #life = 0
+  /** The timers that wait for the end of a freeze. Undefined if the machine runs. */
+  #frozen: (() => void)[] | undefined
+
+  constructor(fleet: Fleet, name: string, roles: { isHost: boolean; isBalancer: boolean }) {
+    this.#fleet = fleet
+    this.name = name
+    this.isHost = roles.isHost
+    this.isBalancer = roles.isBalancer
+    this.replicas = new Replicas(fleet, this)
+  }
+
+  get isRunning(): boolean {
+    return this.isOn && this.#frozen === undefined
+  }
+
+  /** Switches the machine on, or starts a new agent that adopts the replicas. */
+  boot(): void {
+    this.isOn = true
+    this.agent ??= new Agent(this.#fleet, this)
+  }
+
+  stopAgent(): void {
+    this.agent?.stop()
+    this.agent = undefined
+  }
+
+  switchOff(): void {
+    this.stopAgent()
+    this.isOn = false
+    this.#life++
+    this.#frozen = undefined
+    this.replicas.clear()
+  }
+
+  freeze(forMs: number): void {
+    const waiting: (() => void)[] = []
+    this.#frozen = waiting
+    this.#fleet.ring.member(this.name).suspend(forMs)
+    this.#fleet.clock.after(forMs, () => {
+      this.#frozen = undefined
+      this.agent?.noteSleep(forMs)
+      for (const run of waiting) run()
+    })
+  }
+
+  /** Runs `action` now, or after the freeze. Does nothing while the machine is off. */
+  run(action: () => void): void {
+    if (this.#frozen !== undefined) this.#frozen.push(action)
+    else if (this.isOn) action()
+  }
+
+  after(delayMs: number, action: () => void): void {
+    const life = this.#life
+    this.#fleet.clock.after(delayMs, () => life === this.#life && this.run(action))
+  }
+
+  save(placement: Placement): void {
+    const atMs = this.#fleet.clock.nowMs()
+    this.disk = { saved: placement.saved(atMs), atMs }
+  }
+}

@@ -1,0 +1,37 @@
+import { expect, test } from 'vitest'
+import { runPlacement } from './random-run.ts'
+
+/** Returns a line for each wrong run. `npm run sim -- placement --seed N` repeats one. */
+function problemsOf(seeds: readonly number[], trustsGossip = false): string[] {
+  return seeds.flatMap(seed => {
+    const { failure, violations } = runPlacement({ seed, trustsGossip })
+    return [failure ?? [], violations].flat().map(problem => `seed ${seed}: ${problem}`)
+  })
+}
+
+test('after overlapping faults there are exactly N replicas, and no planned event leaves too few', () => {
+  expect(problemsOf([4, 5, 8, 9, 12, 43])).toEqual([])
+})
+
+test('without the asks before a drain, the same check finds a replica too few', () => {
+  expect(problemsOf([43], true)).toContainEqual(expect.stringContaining('a drain on'))
+})
+
+test('a seed gives the same run each time', () => {
+  const linesOf = () => {
+    const lines: string[] = []
+    runPlacement({ seed: 6, trustsGossip: false }, line => lines.push(line))
+    return lines
+  }
+
+  expect(linesOf()).toEqual(linesOf())
+})
+
+// In parts, so that the test runner hears of its worker meanwhile.
+test.each(Array.from({ length: 20 }, (_, part) => 1 + 25 * part))(
+  '25 of 500 random runs on 2 to 50 hosts are right, from seed %i',
+  { tags: 'long' },
+  from => {
+    expect(problemsOf(Array.from({ length: 25 }, (_, index) => from + index))).toEqual([])
+  },
+)

@@ -1,0 +1,146 @@
+/** One random run: a storm of overlapping events, then planned events one by one. */
+import { type Random, seededRandom } from '../../../src/base/index.ts'
+import { HOST_REPLICAS_MAX } from '../../../src/placement/index.ts'
+import { Director, EVENTS, type EventName } from './events.ts'
+import { Fleet, type FleetConfig, type Service } from './fleet.ts'
+
+export interface PlacementRun {
+  readonly seed: number
+  readonly trustsGossip: boolean
+}
+
+export interface PlacementOutcome {
+  readonly hosts: number
+  readonly events: number
+  readonly plannedEvents: number
+  readonly drains: number
+  /** The time from the end of the storm to exactly N. */
+  readonly recoveryMs: number | undefined
+  /** A sentence for each time that a replica was too few, and should not have been. */
+  readonly violations: readonly string[]
+  /** Undefined if the run always came back to exactly N, and to rest. */
+  readonly failure: string | undefined
+}
+
+const STORM_EVENTS = 20
+const SINGLE_EVENTS = 4
+const EXACT_WITHIN_MS = 180_000
+const REST_WITHIN_MS = 600_000
+/** A fleet is at rest after this time without a start or a stop. */
+const REST_MS = 15_000
+
+const ALL = Object.keys(EVENTS) as EventName[]
+const PLANNED = ALL.filter(name => EVENTS[name].isPlanned)
+
+/** @param onNews gets a line for each event, start and stop */
+export function runPlacement(run: PlacementRun, onNews?: (line: string) => void): PlacementOutcome {
+  const fleet = new Fleet(randomFleet(run))
+  const director = new Director(fleet)
+  const begun: EventName[] = []
+  const begin = (names: readonly EventName[]) => {
+    const name = pick(fleet.random, names)
+    if (director.begin(name)) begun.push(name)
+  }
+  let recoveryMs: number | undefined
+  const play = (): string | undefined => {
+    if (untilExact(fleet) === undefined) return `after the boot, ${describe(fleet)}`
+    while (begun.length < STORM_EVENTS) {
+      begin(ALL)
+      fleet.clock.advance(fleet.between(0, 10_000))
+    }
+    fleet.ring.runUntil(() => director.running === 0, Infinity)
+    recoveryMs = untilExact(fleet)
+    if (recoveryMs === undefined) return `after the storm, ${describe(fleet)}`
+    for (let i = 0; i < SINGLE_EVENTS; i++) {
+      if (!comesToRest(fleet)) return `replicas keep moving, and ${describe(fleet)}`
+      const check = floorCheck(fleet)
+      begin(PLANNED)
+      const isOver = () => check(begun.at(-1)) && director.running === 0 && fleet.isExact()
+      if (fleet.ring.runUntil(isOver, EXACT_WITHIN_MS) === undefined)
+        return `after "${begun.at(-1)}", ${describe(fleet)}`
+    }
+    return comesToRest(fleet) ? undefined : `replicas keep moving, and ${describe(fleet)}`
+  }
+  fleet.onNews = onNews
+  fleet.say(JSON.stringify(fleet.config))
+  const failure = play()
+  return {
+    hosts: fleet.hosts.length,
+    events: begun.length,
+    plannedEvents: begun.filter(name => EVENTS[name].isPlanned).length,
+    drains: fleet.counts.drains,
+    recoveryMs,
+    violations: fleet.violations,
+    failure,
+  }
+}
+
+/** Half of the fleets have at most 4 hosts, and a tenth have more than 25. N always fits on the fleet without one host. */
+export function randomFleet({ seed, trustsGossip }: PlacementRun): FleetConfig {
+  const random = seededRandom(~seed)
+  const hosts = Math.floor(2 * 25.5 ** (random.float() ** 2))
+  const services = ['web', 'jobs', 'api'].slice(0, 1 + random.below(3)).map((name): Service => {
+    const perHost = pick(random, [1, 3, HOST_REPLICAS_MAX, HOST_REPLICAS_MAX])
+    const max = 1 + random.below(Math.min((hosts - 1) * perHost, 6 + hosts))
+    const isWorker = name === 'jobs'
+    return {
+      name,
+      pool: isWorker ? undefined : name,
+      min: isWorker ? max : random.below(max + 1),
+      max,
+      perHost,
+    }
+  })
+  return {
+    seed,
+    hosts,
+    balancers: 1 + random.below(2),
+    hasBalancersOnHosts: random.float() < 0.4,
+    services,
+    startMs: pick(random, [200, 1_000, 5_000]),
+    loss: pick(random, [0, 0.01, 0.05]),
+    sendsDirectly: random.float() < 0.7,
+    trustsGossip,
+  }
+}
+
+function untilExact(fleet: Fleet): number | undefined {
+  return fleet.ring.runUntil(() => fleet.isExact(), EXACT_WITHIN_MS)
+}
+
+/** Waits until all members agree, and exactly N replicas have run for a while without a change. */
+function comesToRest(fleet: Fleet): boolean {
+  let last = { changes: -1, atMs: 0 }
+  const isAtRest = () => {
+    const changes = fleet.counts.starts + fleet.counts.stops
+    if (changes !== last.changes) last = { changes, atMs: fleet.clock.nowMs() }
+    return fleet.clock.nowMs() - last.atMs >= REST_MS && fleet.isExact() && fleet.ring.converged()
+  }
+  return fleet.ring.runUntil(isAtRest, REST_WITHIN_MS, 1_000) !== undefined
+}
+
+/** Returns a function that notes if a service has fewer replicas than both its N of now, and its N of then. */
+function floorCheck(fleet: Fleet): (event: EventName | undefined) => true {
+  const before = new Map(fleet.config.services.map(service => [service, fleet.numberOf(service)]))
+  return event => {
+    for (const [service, number] of before) {
+      const serving = fleet.serving(service.name)
+      if (serving >= Math.min(number, fleet.numberOf(service))) continue
+      fleet.noteViolation(`"${event}" left ${serving} of ${number} replicas of ${service.name}`)
+      before.delete(service)
+    }
+    return true
+  }
+}
+
+function describe(fleet: Fleet): string {
+  const services = fleet.config.services.map(
+    service =>
+      `${service.name} has ${fleet.serving(service.name)} of ${fleet.numberOf(service)} replicas`,
+  )
+  return [...services, fleet.ring.discord() ?? []].flat().join('; ')
+}
+
+function pick<T>(random: Random, items: readonly T[]): T {
+  return items[random.below(items.length)] as T
+}
