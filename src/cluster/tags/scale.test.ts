@@ -26,6 +26,7 @@ const anyShare = fc
     obstacle: fc.constantFrom(undefined, ...OBSTACLES),
     deploy: fc.nat(2 ** 31 - 1),
     took: fc.nat(2 ** 31 - 1),
+    megabytes: fc.nat(1_000),
     isEmptied: fc.boolean(),
     isOutdated: fc.boolean(),
     isSettling: fc.boolean(),
