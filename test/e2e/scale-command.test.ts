@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import {
+  ask,
   linesOf,
   loadOn,
   PATIENT_CHECK,
@@ -61,7 +62,9 @@ async function openSite(servers: number) {
       const balancer = {
         stats: false,
         frontends: { http: { bind: `${tier.ip(host)}:${tier.ports.site}`, pool: 'web' } },
-        pools: { web: { check: PATIENT_CHECK, scale } },
+        pools: {
+          web: { check: PATIENT_CHECK, hold: { time: '100s' }, timeouts: { server: '120s' }, scale },
+        },
       }
       return tier.muster(name, host, { cluster: cluster(host), balancer }, env)
     },
@@ -186,4 +189,20 @@ test('a forged number stays within max, a drained server is not missing, and a c
   )
   expect(await readyIn(lb)).toEqual(['web-1'])
   expect(await tier.ask(lb, 'history')).toMatch(/killed after .* scale web 2 +the pool had 2/)
+})
+
+test('with min 0, the last server goes and a request brings it back; muster scale reaches the command, up to max', {
+  tags: 'long',
+}, async () => {
+  await using site = await openSite(1)
+  const { tier } = site
+  const lb = site.balancer(1, { min: 0, max: 2, down_after: '5s' })
+  await until(() => site.calls().includes('lb-1 0'))
+  await tier.exec('flock', site.path('1.lock'), 'true')
+
+  expect(await ask(`http://${tier.ip(1)}:${tier.ports.site}/`)).toBe('web-1')
+
+  await tier.ask(lb, 'scale', 'web', '2')
+  await untilReady(lb, ['web-1', 'web-2'])
+  await expect(tier.ask(lb, 'scale', 'web', '3')).rejects.toThrow('scale.max')
 })

@@ -131,6 +131,7 @@ if [ "$1" = build ]; then
   build muster --network host "$files/clone"
   build muster-haproxy --network host --target muster-haproxy "$files/clone"
   build muster-small --network host --target muster-small "$files/clone"
+  build lab-scaler --network host --target scaler "$files/clone/examples/lab/scale"
   debian=$(size_of debian:bookworm-slim)
   muster=$(size_of muster)
   haproxy=$(($(size_of muster-haproxy) - muster))
@@ -324,4 +325,6 @@ compose down
 say 'starting examples/lab'
 forget_images
 sh test/package/example-lab.sh || { say 'examples/lab does NOT work, or requests were LOST' && exit 1; }
+forget_images
+sh test/package/example-lab-scale.sh || { say 'examples/lab does NOT scale, or requests were LOST' && exit 1; }
 say 'the images work, and no request was lost'
