@@ -43,6 +43,7 @@ export class ScaleTier extends Tier {
   readonly #engines: HostEngines | undefined
   readonly #ringKey = randomBytes(32).toString('base64')
   readonly #started: TestProcess[] = []
+  readonly #boots: Promise<void>[] = []
 
   private constructor(machines: Machines, config: ScaleTierConfig) {
     super(machines)
@@ -106,11 +107,9 @@ export class ScaleTier extends Tier {
 
   /** Boots a machine without power, and starts its agent. Its disk is as it was. */
   async boot(machine: Machine): Promise<void> {
-    const { name, host, agent } = machine
-    rmSync(join(agent.directory, 'r'), { recursive: true, force: true }) // a real host has it in /run
-    await this.machines.boot(host)
-    if (this.hosts.includes(machine)) await this.#engines?.start(host)
-    machine.agent = this.startAgain(name, host)
+    const booted = this.#boot(machine)
+    this.#boots.push(booted)
+    await booted
   }
 
   /** Stops all processes of a machine. Its kernel still accepts connections. */
@@ -147,8 +146,17 @@ export class ScaleTier extends Tier {
   }
 
   override async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.allSettled(this.#boots) // or a machine would start after the end
     await super[Symbol.asyncDispose]()
     this.#engines?.[Symbol.dispose]()
+  }
+
+  async #boot(machine: Machine): Promise<void> {
+    const { name, host, agent } = machine
+    rmSync(join(agent.directory, 'r'), { recursive: true, force: true }) // a real host has it in /run
+    await this.machines.boot(host)
+    if (this.hosts.includes(machine)) await this.#engines?.start(host)
+    machine.agent = this.startAgain(name, host)
   }
 
   async #startAll(): Promise<void> {

@@ -17,7 +17,7 @@ test('a host that loses power is replaced, and a drain never leaves too few repl
   const run = proveScale(tier, '--quick', '--replicas', '3', '--rate', '5')
   expect(await run.exited, run.output).toBe(0)
   expect(run.output).toMatch(/^1 host-1 loses power: .* 3 again after .* Exactly 3 /m)
-  expect(run.output).toMatch(/^2 muster drain host-2: 3 to .* 0 on host-1, 0 on host-2, 3 on host-3$/m)
+  expect(run.output).toMatch(/^2 muster drain host-2: .* 0 on host-2, 3 on host-3$/m)
   expect(run.output).toMatch(/^proved: \d+ requests, 0 lost, 0 doubled/m)
 })
 

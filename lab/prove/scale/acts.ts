@@ -98,6 +98,7 @@ function reboot(host: Machine): Act {
   const perform: Act['perform'] = async (stage, signal) => {
     const { tier } = stage
     await tier.shutDown(host)
+    signal.throwIfAborted()
     await tier.boot(host)
     const all = new Set([...tier.hosts, ...tier.balancers]).size
     await until(stage, signal, async () => (await host.agent.status()).members.alive === all)

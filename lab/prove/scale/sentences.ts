@@ -10,11 +10,11 @@ export function sentenceOf(act: ActWatched, number: number): string {
   const { name, isPlanned, enoughMs, settledMs, lowest, highest, problem } = act
   const isBack = !isPlanned && enoughMs !== undefined
   const back = isBack ? `, ${number} again after ${secondsOf(enoughMs)}` : ''
-  const hosts = Object.entries(act.replicas).map(([host, count]) => `${count} on ${host}`)
+  const away = listOf(act.replicasAway)
   const end =
     settledMs === undefined
       ? `Not exactly ${number}: ${problem}`
-      : `Exactly ${number} after ${secondsOf(settledMs)}, and it stays so. Running: ${hosts.join(', ')}`
+      : `Exactly ${number} after ${secondsOf(settledMs)}: ${listOf(act.replicas)}${away && `; out of reach: ${away}`}`
   return `${name}: ${lowest === highest ? 'always' : `${lowest} to`} ${highest} in traffic${back}. ${end}`
 }
 
@@ -24,6 +24,10 @@ export function objectionsTo({ name, problem, shortage }: ActWatched, number: nu
     ...(shortage === undefined ? [] : [`${name}: fewer than ${number} were in traffic; ${shortage}`]),
     ...(problem === undefined ? [] : [`${name}: it did not end with exactly ${number}: ${problem}`]),
   ]
+}
+
+function listOf(replicas: Readonly<Record<string, number>>): string {
+  return Object.entries(replicas).map(([host, count]) => `${count} on ${host}`).join(', ')
 }
 
 function secondsOf(ms: number): string {

@@ -32,8 +32,9 @@ export interface Watched {
   readonly highest: number
   /** A moment with too few servers that breaks the promise. */
   readonly shortage: string | undefined
-  /** The replicas in the end, by host. */
+  /** The replicas in the end, by host. Those of a host that is frozen or cut off are apart. */
   readonly replicas: Readonly<Record<string, number>>
+  readonly replicasAway: Readonly<Record<string, number>>
 }
 
 const POLL_MS = 100
@@ -85,7 +86,17 @@ export async function watch(
     lowest: all.lowest()?.servers ?? 0,
     highest: all.highest,
     shortage: fewest !== undefined && fewest.servers < promised.number ? fewest.line : undefined,
-    replicas: Object.fromEntries(tier.hosts.map(host => [host.name, tier.replicasOn(host)])),
+    ...replicasOf(tier, promised),
+  }
+}
+
+function replicasOf(tier: ScaleTier, { serving, drained }: Promised) {
+  const isPresent = (host: Machine) => serving.includes(host) || drained.includes(host)
+  const countsOf = (hosts: readonly Machine[]) =>
+    Object.fromEntries(hosts.map(host => [host.name, tier.replicasOn(host)]))
+  return {
+    replicas: countsOf(tier.hosts.filter(isPresent)),
+    replicasAway: countsOf(tier.hosts.filter(host => !isPresent(host) && tier.replicasOn(host) > 0)),
   }
 }
 
