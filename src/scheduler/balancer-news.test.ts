@@ -10,7 +10,7 @@ describe('the losses of a balancer', () => {
     const servers = Object.entries(states).map(([name, state]) => ({
       name,
       port: Number(name.split(':')[1]),
-      state,
+      ...(state === 'held-out' ? { state: 'drain', reason: { code: state } } : { state }),
     }))
     return lossesIn([{ name: 'web', servers }], scaled)
   }
@@ -22,6 +22,11 @@ describe('the losses of a balancer', () => {
 
   test('no single replica is blamed while most of the pool is down', () => {
     expect(lossesOf({ 'a:1': 'down', 'a:2': 'down', 'b:1': 'down', 'b:2': 'ready' })).toEqual(['a'])
+  })
+
+  test('a replica that the balancer holds out, because it fails again and again, is lost too', () => {
+    expect(lossesOf({ 'a:1': 'held-out', 'b:1': 'ready' })).toEqual(['a:1'])
+    expect(lossesOf({ 'a:1': 'held-out', 'b:1': 'down', 'b:2': 'ready' })).toEqual([])
   })
 
   test('a host without scale is never named', () => {

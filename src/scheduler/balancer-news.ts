@@ -5,10 +5,14 @@ import type { Engine } from '../serf/index.ts'
 import { IN_TRAFFIC_CALL, inTrafficText } from './in-traffic.ts'
 
 /** A balancer's pools, as far as the hosts of replicas must know them. */
-type Pools = readonly {
+type Pools = readonly { readonly name: string; readonly servers: readonly Server[] }[]
+
+interface Server {
   readonly name: string
-  readonly servers: readonly { readonly name: string; readonly port: number; readonly state: string }[]
-}[]
+  readonly port: number
+  readonly state: string
+  readonly reason?: { readonly code: string }
+}
 
 interface NewsDeps {
   readonly serf: Engine
@@ -56,8 +60,8 @@ export function lossesIn(
   scaledPools: ReadonlyMap<string, readonly (string | undefined)[]>,
 ): string[] {
   const servers = pools.flatMap(pool => {
-    const count = (state: string) => pool.servers.filter(server => server.state === state).length
-    const isMostlyUp = count('ready') >= count('down')
+    const ready = pool.servers.filter(({ state }) => state === 'ready')
+    const isMostlyUp = ready.length >= pool.servers.filter(isFailing).length
     return pool.servers
       .map(server => ({ ...server, host: memberOf(server), isMostlyUp }))
       .filter(({ host }) => scaledPools.get(host)?.includes(pool.name) === true)
@@ -68,6 +72,11 @@ export function lossesIn(
         own.some(({ state }) => state === 'down') && own.every(({ state }) => state !== 'ready'),
     )
     .map(([host]) => host)
-  const single = servers.filter(({ state, isMostlyUp }) => state === 'down' && isMostlyUp)
+  const single = servers.filter(server => isFailing(server) && server.isMostlyUp)
   return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]
+}
+
+/** A server that fails its checks again and again is held out for minutes. */
+function isFailing({ state, reason }: Server): boolean {
+  return state === 'down' || reason?.code === 'held-out'
 }
