@@ -31,15 +31,14 @@ const CGROUPS = '/sys/fs/cgroup'
  */
 export class HostEngines implements Disposable {
   readonly #tier: Tier
-  /** The parent of all containers' cgroups. An engine that loses power does not remove them. */
-  readonly #cgroup: string
+  /** The parents of the containers' cgroups, one for each host. An engine that loses power does not remove them. */
+  readonly #cgroups = new Set<string>()
   /** A named pipe. A service with `scale` has only read-only volumes, but it can write into a pipe there. */
   readonly #ledger: { readonly path: string; readonly file: number; readonly reader: Socket }
   #executed = ''
 
   constructor(tier: Tier) {
     this.#tier = tier
-    this.#cgroup = basename(tier.directory)
     const path = join(tier.directory, 'ledger')
     execFileSync('mkfifo', [path])
     const file = openSync(path, constants.O_RDWR | constants.O_NONBLOCK)
@@ -79,7 +78,9 @@ export class HostEngines implements Disposable {
     mkdirSync(directory, { recursive: true })
     for (const name of ['exec-root', 'pidfile', 'socket'])
       rmSync(join(directory, name), { recursive: true, force: true }) // a real host has them in /run
-    const cgroups = [`--cgroup-parent=/${this.#cgroup}`, '--exec-opt=native.cgroupdriver=cgroupfs']
+    const cgroup = `${basename(this.#tier.directory)}-${host}`
+    this.#cgroups.add(cgroup)
+    const cgroups = [`--cgroup-parent=/${cgroup}`, '--exec-opt=native.cgroupdriver=cgroupfs']
     const dockerd = this.#tier.run(`docker-${host}`, dockerdCommand(directory, ...cgroups), {}, host)
     const hasEnded = () => dockerd.child.exitCode !== null || dockerd.child.signalCode !== null
     await eventually(async () => hasEnded() || (await this.docker(host, 'version')), Boolean)
@@ -112,7 +113,8 @@ export class HostEngines implements Disposable {
   [Symbol.dispose](): void {
     this.#ledger.reader.destroy()
     const hierarchies = ['', ...readdirSync(CGROUPS)] // version 2 has one, version 1 has many
-    for (const hierarchy of hierarchies) removeCgroup(join(CGROUPS, hierarchy, this.#cgroup))
+    for (const hierarchy of hierarchies)
+      for (const cgroup of this.#cgroups) removeCgroup(join(CGROUPS, hierarchy, cgroup))
   }
 
   get #imagePath(): string {

@@ -19,6 +19,8 @@ const STEADY_MS = 7000
 const QUICK_STEADY_MS = 2000
 /** A host that has failed several times may get its share only after 2 minutes. */
 const ACT_MS_MAX = 180_000
+/** All hosts share one machine. While containers start there, a healthy server can miss the default of 500 ms. */
+const CHECK = { http: '/', timeout: '2s' }
 const INTERRUPTED = 130
 const clock = systemClock
 
@@ -28,7 +30,7 @@ export async function runScale(options: ScaleOptions, signal: AbortSignal): Prom
   await using scope = new Scope()
   const { hosts, replicas, containers, hostsBalance, isQuick, rate, kinds } = options
   printMessage(introOf(options))
-  const pool = isQuick ? { check: PATIENT_CHECK } : {} // no server hangs, but the machine may be busy
+  const pool = { check: isQuick ? PATIENT_CHECK : CHECK } // --quick has no freeze
   const env = { SERVER_DIES_AT_ONCE: '1' }
   const tier = scope.use(
     await ScaleTier.start({ hosts, scale: replicas, containers, hostsBalance, pool, env }),

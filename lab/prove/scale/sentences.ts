@@ -27,7 +27,9 @@ export function objectionsTo({ name, problem, shortage }: ActWatched, number: nu
 }
 
 function listOf(replicas: Readonly<Record<string, number>>): string {
-  return Object.entries(replicas).map(([host, count]) => `${count} on ${host}`).join(', ')
+  return Object.entries(replicas)
+    .map(([host, count]) => `${count} on ${host}`)
+    .join(', ')
 }
 
 function secondsOf(ms: number): string {
