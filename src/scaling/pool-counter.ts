@@ -62,11 +62,12 @@ export class PoolCounter {
     const countsOf = (pool: CountedPool): OwnCounts => {
       const backends = this.#partOf(pool, now.backends)
       const tunnels = Math.min(openIn(pool), this.#tunnelsIn(pool))
+      const [inFlight, queued] = [openIn(pool) - tunnels, sumOf(backends, 'queued')]
       return {
         ...ratesOf(backends, this.#partOf(pool, earlier), seconds),
-        inFlight: openIn(pool) - tunnels,
-        excess: this.#excessIn(pool, servers),
-        queued: sumOf(backends, 'queued'),
+        inFlight,
+        excess: Math.max(0, inFlight - queued - (this.#workingIn(pool, servers) ?? inFlight)),
+        queued,
         // Old workers get no new requests. What they keep for long are tunnels and streams.
         tunnels: tunnels + openIn(pool, old),
         ready: Math.max(0, ...backends.map(backend => backend.servers)), // all have the same servers
@@ -90,16 +91,21 @@ export class PoolCounter {
     return pool.mode === 'http' ? sumOf(this.#partOf(pool, rows), 'count') : 0
   }
 
-  #excessIn(pool: CountedPool, servers: readonly ServerStatistics[]): number {
-    const { mode, concurrency = Number.POSITIVE_INFINITY } = pool
+  /** Counts at most `concurrency` requests for each server. Undefined if that limits nothing. */
+  #workingIn(pool: CountedPool, servers: readonly ServerStatistics[]): number | undefined {
+    const { mode, concurrency } = pool
+    if (concurrency === undefined || servers.length === 0) return undefined
     const rows = this.#partOf(pool, servers).map(({ backend, server, traffic }) => {
       const tunnels = mode === 'http' ? (this.#tunnels.get(`${backend}/${server}`) ?? 0) : 0
-      return { server, requests: traffic.sessions - tunnels }
+      return { server, requests: Math.max(0, traffic.sessions - tunnels) }
     })
-    const excesses = [...groupBy(rows, ({ server }) => server)].map(([server, same]) => ({
-      excess: server === DOOR ? 0 : Math.max(0, sumOf(same, 'requests') - concurrency),
+    const limited = [...groupBy(rows, ({ server }) => server)].map(([server, same]) => ({
+      requests: Math.min(
+        sumOf(same, 'requests'),
+        server === DOOR ? Number.POSITIVE_INFINITY : concurrency,
+      ),
     }))
-    return sumOf(excesses, 'excess')
+    return sumOf(limited, 'requests')
   }
 }
 

@@ -187,6 +187,15 @@ test('a queue that is stuck on old replicas does not make the idle ones look ful
   expect(new Set(site.run(60))).toEqual(new Set([5]))
 })
 
+test('a full database gets no second doubling when new replicas take a moment to fill, or a host starts one too many', () => {
+  const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 50 } })
+  const doubled = highest(site.run(60))
+  for (const more of [{ inFlight: 200, excess: 180 }, {}, { ready: doubled + 2 }, {}]) {
+    site.more = more
+    expect(highest(site.run(more.excess ? 4 : 30))).toBe(doubled)
+  }
+})
+
 test('the advice says so when more replicas have not helped', () => {
   const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 60 } })
   site.run(120)

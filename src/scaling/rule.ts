@@ -59,6 +59,8 @@ const FULL_SHARE = 0.9
 const IDLE_SHARE = 0.7
 /** A trial may double the replicas. It has helped if replicas and answers have both grown by half. */
 const TRIAL = { growthMax: 2, gainMin: 1.5 }
+/** New replicas take a moment to fill, and to be measured. That is not the end of an overload. */
+const RECOVERY_SECONDS = 15
 const WAIT_SECONDS = 10
 
 /** `busy` is in replicas. `idle` is 1 if the processors are known to have time to spare, else 0. */
@@ -83,6 +85,7 @@ export class ScalingRule {
   #trial: Trial | undefined
   readonly #peaks = new Peaks()
   #wanted = 0
+  #secondsNotFull = RECOVERY_SECONDS
   #waitSeconds = 0
   /** The requests in flight when they began to pile up. */
   #pileStart: number | undefined
@@ -101,11 +104,13 @@ export class ScalingRule {
     const isFailing = mean.failed > mean.good
     const isDeploying = second.isDeploying === true
     const isMeasured = second.cpu !== undefined || settings.concurrency !== undefined
-    // An overload, an outage or a deploy must not change the cost.
-    if (isMeasured && !isFull && !isFailing && !isDeploying) this.#learnCost(sample, second)
     const isStrained = isFull || second.areHostsBusy === true
-    if (isDeploying || (!isStrained && !isFailing)) this.#trial = undefined
-    else if (isStrained) this.#continueTrial(mean, second.ready)
+    this.#secondsNotFull = isFull ? 0 : this.#secondsNotFull + 1
+    const isOverloaded = this.#secondsNotFull < RECOVERY_SECONDS
+    // An overload, an outage or a deploy must not change the cost.
+    if (isMeasured && !isOverloaded && !isFailing && !isDeploying) this.#learnCost(sample, second)
+    if (isDeploying || (!isStrained && !isOverloaded && !isFailing)) this.#trial = undefined
+    else if (isStrained) this.#continueTrial(mean, this.#countedOn(second))
 
     const need = this.#needOf(mean, second, settings, isFull)
     const inUse = second.arrived + second.inFlight + (second.tunnels ?? 0) > 0 ? 1 : 0
@@ -123,6 +128,11 @@ export class ScalingRule {
     const reason = this.#reason(Math.max(need, inUse), settings, held, troubles)
     const figures = { need, ready: second.ready, requestsPerSecond: mean.arrived }
     return { min, max, wanted: this.#wanted, ...figures, reason, troubles }
+  }
+
+  /** Hosts can run too many replicas for a moment. The number must not build on those. */
+  #countedOn({ ready }: Second): number {
+    return Math.max(1, Math.min(ready, this.#wanted))
   }
 
   #wasFull(): boolean {
@@ -171,7 +181,7 @@ export class ScalingRule {
       mean.good > 0 ? (SPARE * Math.max(1, mean.ready) * mean.arrived) / mean.good : Number.MAX_VALUE
     // WebSockets and other long connections cause work without arrivals. That work keeps its replicas.
     const areLasting = (second.tunnels ?? 0) > 0 || mean.inFlight > RATE_SECONDS * mean.arrived
-    const byWork = areLasting ? Math.min(SPARE * mean.busy, second.ready / FALL_MARGIN) : 0
+    const byWork = areLasting ? Math.min(SPARE * mean.busy, this.#countedOn(second) / FALL_MARGIN) : 0
     const need = Math.max(Math.min(byCost, byAnswers), byWork)
     if (this.#trial === undefined) return need
     const trialMax = TRIAL.growthMax * this.#trial.ready
