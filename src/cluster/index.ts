@@ -52,4 +52,5 @@ export {
   poolsIn,
   routesVersionIn,
   usesPortOfPool,
+  withoutScaleTags,
 } from './tags/tags.ts'

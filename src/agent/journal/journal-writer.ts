@@ -1,4 +1,5 @@
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import {
   type Clock,
   componentLog,
@@ -7,6 +8,7 @@ import {
   type Scope,
   VERSION,
 } from '../../base/index.ts'
+import { withoutScaleTags } from '../../cluster/index.ts'
 import {
   type AgentEntry,
   type Journal,
@@ -155,6 +157,8 @@ export class JournalWriter {
   #recordMember(event: MemberEntry['event'], member: SerfMember): void {
     const before = this.#members.get(member.name) ?? null
     const after = stateOf(member)
+    // The records of the kind `scale` tell these changes in words.
+    if (event === 'update' && isDeepStrictEqual(before, after)) return
     if (event === 'reap') this.#members.delete(member.name)
     else this.#members.set(member.name, after)
     this.journal.append({
@@ -179,7 +183,7 @@ export class JournalWriter {
 }
 
 function stateOf({ ip, port, status, tags }: SerfMember): RecordedMember {
-  return { address: formatAddress({ ip, port }), status, tags }
+  return { address: formatAddress({ ip, port }), status, tags: withoutScaleTags(tags) }
 }
 
 function differences(recorded: readonly PoolServer[], current: readonly CurrentServer[]): Change[] {

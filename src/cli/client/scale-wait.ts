@@ -9,7 +9,7 @@ import { sleep, systemClock } from '../../base/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 
-export type ScaleState = ScaleList['scale'][number]
+type ScaleState = ScaleList['scale'][number]
 
 /** `overruled`: somebody has given another command. */
 export type ScaleEnd = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interrupted'

@@ -4,6 +4,7 @@ import { ReadStream } from 'node:tty'
 import { apiRequest } from '../../api/index.ts'
 import { socketOf } from '../options/api-options.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
+import { waitForNumber } from '../client/scale-wait.ts'
 import { stopIdleHaproxy } from '../host/idle-haproxy.ts'
 import { shellDirectory } from '../init/host.ts'
 import { askQuestions } from '../init/ask.ts'
@@ -14,7 +15,9 @@ import type { Setup } from '../init/plan.ts'
 import { READY_OPTIONS } from '../init/sentences.ts'
 import { waitForStart } from '../init/start.ts'
 import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
-import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
+import { EXIT } from '../output/exit.ts'
+import { scaleTextWithWarnings } from '../output/scale-text.ts'
+import { formatOf, interruptSignal, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
 import { waitAndReport } from './restart.ts'
 import { startUnit } from '../host/systemd.ts'
 import { toInteger } from '../options/to-integer.ts'
@@ -69,6 +72,9 @@ export const command: CommandSpec = {
   connection: 'none',
   run: runInit,
 }
+
+/** A new host listens to the ring for up to 12 s before it starts a replica. */
+const FIRST_REPLICAS_MS = 20_000
 
 /** The options as they were typed. */
 type TypedOptions = OutputOptions &
@@ -130,13 +136,29 @@ async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
 }
 
 /** Waits until the agent is up and the application gets requests. @returns false if it fails */
-async function reportStart({ run, hasBalancer }: Setup): Promise<boolean> {
+async function reportStart({ run, scale, hasBalancer }: Setup): Promise<boolean> {
   await waitForStart(socketOf({}), hasBalancer)
   printMessage('the agent is up')
-  const isReady = run === undefined || (await waitAndReport({}, ['web']))
+  const isReady = run === undefined || (await (scale === undefined ? waitAndReport({}, ['web']) : reportReplicas()))
   if (!hasBalancer) printMessage('the ring has no balancer yet')
   if (!isReady) printMessage(await repairText())
   return isReady
+}
+
+/** Other hosts may run all replicas, and this one may be unable to run the number alone. */
+async function reportReplicas(): Promise<boolean> {
+  const socket = socketOf({})
+  const signal = interruptSignal()
+  const { end } = await waitForNumber(socket, { name: 'web' }, FIRST_REPLICAS_MS, signal)
+  const { services } = await apiRequest(socket, 'GET /v1/status')
+  const hasReplica = services.some(({ pool }) => pool !== undefined)
+  // The wait for a replica of this host also says why it does not get ready.
+  if (end !== 'done' && hasReplica && !signal.aborted && !(await waitAndReport({}, ['web']))) return false
+  const now = (await apiRequest(socket, 'GET /v1/scale', { service: 'web' })).scale[0]
+  if (now !== undefined) printMessage(scaleTextWithWarnings(now))
+  if (end === 'done' || hasReplica) return true
+  process.exitCode = EXIT.failed
+  return false
 }
 
 async function repairText(): Promise<string> {

@@ -1,13 +1,13 @@
 import { apiRequest, reasonProblem } from '../../api/index.ts'
 import { parseDuration } from '../../base/index.ts'
-import { type ScaleEnd, type ScaleState, waitForNumber } from '../client/scale-wait.ts'
+import { type ScaleEnd, waitForNumber } from '../client/scale-wait.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
-import { scaleText } from '../output/scale-text.ts'
-import { printable, printableLines } from '../output/table.ts'
+import { scaleTextWithWarnings } from '../output/scale-text.ts'
+import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 
 export const command: CommandSpec = {
@@ -72,7 +72,7 @@ async function show(options: ScaleOptions, service: string | undefined): Promise
   const list = await apiRequest(socketOf(options), 'GET /v1/scale', { service })
   if (formatOf(options) === 'json') return printJson(list)
   if (list.scale.length === 0) return printMessage('no service or pool in the ring has `scale`')
-  print(list.scale.map(stateText).join('\n\n'))
+  print(list.scale.map(scaleTextWithWarnings).join('\n\n'))
 }
 
 async function change(
@@ -93,16 +93,10 @@ async function change(
     : apiRequest(socket, 'POST /v1/scale', { ...request, number, force }))
   const { end, state } = await waitForNumber(socket, goal, options.wait ? waitMs : 0, interruptSignal())
   if (formatOf(options) === 'json') printJson({ scale: state === undefined ? [] : [state] })
-  else if (state !== undefined) print(stateText(state))
+  else if (state !== undefined) print(scaleTextWithWarnings(state))
   if (!options.wait || end === 'done') return
   printMessage(endText(end, printable(goal.name)))
   process.exitCode = EXIT_CODES[end]
-}
-
-function stateText(state: ScaleState): string {
-  return printableLines(
-    [scaleText(state), ...state.warnings.map(warning => `warning: ${warning}`)].join('\n'),
-  )
 }
 
 function endText(end: Exclude<ScaleEnd, 'done'>, name: string): string {

@@ -1,6 +1,11 @@
-import { placesOf, type ScaleReport } from '../../api/index.ts'
+import { placesOf, type ScaleList, type ScaleReport } from '../../api/index.ts'
+import { printableLines } from './table.ts'
 
 /** Returns the number with its reason, and below it the hosts. */
 export function scaleText({ sentence, hosts }: ScaleReport): string {
   return hosts.length === 0 ? sentence : `${sentence}\n  ${placesOf(hosts)}`
+}
+
+export function scaleTextWithWarnings(state: ScaleList['scale'][number]): string {
+  return printableLines([scaleText(state), ...state.warnings.map(warning => `warning: ${warning}`)].join('\n'))
 }

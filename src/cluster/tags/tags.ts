@@ -54,6 +54,12 @@ export function scaledServicesIn(tags: Tags): string[] {
   return keys.map(key => key.slice(SHARE_PREFIX.length))
 }
 
+/** Removes the tags by which hosts and balancers agree on replicas. They change at each step. */
+export function withoutScaleTags(tags: Tags): Tags {
+  const isAboutScale = (key: string) => key.startsWith(SHARE_PREFIX) || [WANTED_TAG, DOWN_TAG, DRAINS_TAG, OVERRIDES_TAG].includes(key)
+  return Object.fromEntries(Object.entries(tags).filter(([key]) => !isAboutScale(key)))
+}
+
 /** True for a member that announces one server as Serf users do it. Any tag of a pool ends that. */
 export function isPlainBackend(tags: Tags): boolean {
   return tags['role'] === 'backend' && poolsIn(tags).length === 0

@@ -1,5 +1,5 @@
 /** Hand-written states of a site, which a real ring shows only with much effort. */
-import type { ReportPool, HealthReport, ReportServer } from '../../../src/api/index.ts'
+import type { ReportPool, HealthReport, ReportServer, ScaleReport } from '../../../src/api/index.ts'
 
 /** The agent's clock. It is years behind that of the browser. */
 export const NOW_MS = Date.UTC(2020, 11, 18, 14, 3, 52)
@@ -38,6 +38,13 @@ function pool(
     return { ...names, state: 'ready', needsLook: false, note: '', ...unusual[index + 1] }
   })
   return { name, servers }
+}
+
+/** @param serving the replicas on each host */
+function scaled(name: string, pool: string | undefined, words: string, serving: readonly number[]): ScaleReport {
+  const number = serving.reduce((sum, count) => sum + count, 0)
+  const hosts = serving.map((count, index) => ({ name: `host-${index + 1}`, serving: count, starting: 0, isLost: false, note: '' }))
+  return { name, pool, min: 0, max: 12, number, serving: number, starting: 0, isSetByHand: false, sentence: `${name}: ${words}`, hosts }
 }
 
 function change(agoS: number, what: string, why: string, who = '') {
@@ -137,6 +144,15 @@ export const REPORTS = {
       pool: `site${index}`,
     })),
   },
+  scale: {
+    ...well,
+    pools: [pool('web', 5), pool('api', 0)],
+    scale: [
+      scaled('web', 'web', '5 replicas (3 to 12). 140 requests/s need 4.6.', [3, 2, 0]),
+      scaled('api', 'api', '0 replicas (0 to 4). Nobody has come; the next request starts one.', [0, 0]),
+      scaled('jobs', undefined, '12 replicas. The number is fixed.', Array.from({ length: 12 }, () => 1)),
+    ],
+  },
   first: {
     ...well,
     name: undefined,
@@ -167,6 +183,7 @@ export const REPORTS = {
       { ...pool('web', 3, { 2: { ...crashed, name: bad, note: bad, sentence: bad } }), name: bad },
     ],
     routes: [{ host: bad, path: bad, pool: bad, certificateEndMs: 0 }],
+    scale: [scaled(bad, undefined, bad, [1])],
     jobs: [{ title: bad, note: bad }],
     changes: [change(5, bad, bad, bad)],
   },
