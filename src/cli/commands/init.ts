@@ -17,7 +17,14 @@ import { waitForStart } from '../init/start.ts'
 import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { EXIT } from '../output/exit.ts'
 import { scaleTextWithWarnings } from '../output/scale-text.ts'
-import { formatOf, interruptSignal, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
+import {
+  formatOf,
+  interruptSignal,
+  type OutputOptions,
+  print,
+  printJson,
+  printMessage,
+} from '../output/output.ts'
 import { waitAndReport } from './restart.ts'
 import { startUnit } from '../host/systemd.ts'
 import { toInteger } from '../options/to-integer.ts'
@@ -139,7 +146,8 @@ async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
 async function reportStart({ run, scale, hasBalancer }: Setup): Promise<boolean> {
   await waitForStart(socketOf({}), hasBalancer)
   printMessage('the agent is up')
-  const isReady = run === undefined || (await (scale === undefined ? waitAndReport({}, ['web']) : reportReplicas()))
+  const isReady =
+    run === undefined || (await (scale === undefined ? waitAndReport({}, ['web']) : reportReplicas()))
   if (!hasBalancer) printMessage('the ring has no balancer yet')
   if (!isReady) printMessage(await repairText())
   return isReady
@@ -153,7 +161,8 @@ async function reportReplicas(): Promise<boolean> {
   const { services } = await apiRequest(socket, 'GET /v1/status')
   const hasReplica = services.some(({ pool }) => pool !== undefined)
   // The wait for a replica of this host also says why it does not get ready.
-  if (end !== 'done' && hasReplica && !signal.aborted && !(await waitAndReport({}, ['web']))) return false
+  if (end !== 'done' && hasReplica && !signal.aborted && !(await waitAndReport({}, ['web'])))
+    return false
   const now = (await apiRequest(socket, 'GET /v1/scale', { service: 'web' })).scale[0]
   if (now !== undefined) printMessage(scaleTextWithWarnings(now))
   if (end === 'done' || hasReplica) return true

@@ -7,5 +7,7 @@ export function scaleText({ sentence, hosts }: ScaleReport): string {
 }
 
 export function scaleTextWithWarnings(state: ScaleList['scale'][number]): string {
-  return printableLines([scaleText(state), ...state.warnings.map(warning => `warning: ${warning}`)].join('\n'))
+  return printableLines(
+    [scaleText(state), ...state.warnings.map(warning => `warning: ${warning}`)].join('\n'),
+  )
 }

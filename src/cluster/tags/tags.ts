@@ -56,7 +56,8 @@ export function scaledServicesIn(tags: Tags): string[] {
 
 /** Removes the tags by which hosts and balancers agree on replicas. They change at each step. */
 export function withoutScaleTags(tags: Tags): Tags {
-  const isAboutScale = (key: string) => key.startsWith(SHARE_PREFIX) || [WANTED_TAG, DOWN_TAG, DRAINS_TAG, OVERRIDES_TAG].includes(key)
+  const isAboutScale = (key: string) =>
+    key.startsWith(SHARE_PREFIX) || [WANTED_TAG, DOWN_TAG, DRAINS_TAG, OVERRIDES_TAG].includes(key)
   return Object.fromEntries(Object.entries(tags).filter(([key]) => !isAboutScale(key)))
 }
 

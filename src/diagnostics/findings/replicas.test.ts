@@ -5,6 +5,7 @@ import {
   MEMBER,
   type Otherwise,
   POOL,
+  SERVER,
   SERVICE,
   withFacts,
 } from '../../../test/support/sample-facts.ts'
@@ -179,6 +180,13 @@ const STARTING = { ...SERVICE, node: 'b', name: 'web-2', state: 'starting', stat
 test.each<[string, Ring]>([
   ['a host runs no replica', { a: { serving: 5 }, b: { serving: 0 } }],
   ['a replica starts slowly', { b: { serving: 0, starting: 2 }, facts: { services: [STARTING] } }],
+  [
+    'the balancer takes a new replica in',
+    {
+      b: { serving: 1, starting: 1 },
+      facts: { servers: [{ ...SERVER, name: 'b', state: 'entering' }] },
+    },
+  ],
   ['a drained host waits for its replacements', { b: { isEmptied: true } }],
   ['the only host with room still pulls its image', { a: without('full'), b: { serving: 0, room: 0 } }],
   ['all hosts are full, but no replica is missing', { both: without('full') }],

@@ -106,6 +106,14 @@ function isPlannedStart(c: Case): boolean {
   return replicas.serving > 0 || isWithinStartTime(c)
 }
 
+/** True for a new replica that is ready, while the balancer takes it in. Its host gives up if that lasts. */
+function isEnteringReplica(c: Case): boolean {
+  const { server, member } = c
+  const hosts = sharedBy(c).flatMap(({ pool, hosts }) => (pool === server?.pool ? hosts : []))
+  const isNew = server?.state === 'entering' || (server?.state === 'down' && !isPlaced(c))
+  return isNew && hosts.some(({ name, starting }) => name === member?.name && starting > 0)
+}
+
 /** True if a member that shares replicas has failed, and the case is about these replicas. */
 function isLostHost(c: Case): boolean {
   return c.member?.status === 'failed' && !isServing(c) && isBetweenReplicas(c)
@@ -158,7 +166,7 @@ export const RULES: readonly Rule[] = [
   ['frozen', c => c.service?.isFrozen === true],
   ['crashed', c => c.service?.state === 'starting' && c.service.failure !== undefined],
   ['wrong-port', isOnWrongPort],
-  ['replica-starting', isPlannedStart],
+  ['replica-starting', c => isPlannedStart(c) || isEnteringReplica(c)],
   ['not-ready', c => c.service?.state === 'starting' && !isOnWrongPort(c) && !isPlannedStart(c)],
   ['stop-waits', c => c.service?.state === 'stopping' && isStopBlocked(c)],
   ['stopping', c => c.service?.state === 'stopping' && !isStopBlocked(c)],
@@ -185,10 +193,10 @@ export const RULES: readonly Rule[] = [
   ['flapping', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
   ['unclaimed', isUnclaimed],
   ['leaving', c => isLeaving(c) && !isPaused(c) && !isUnclaimed(c) && c.drain === undefined],
-  ['not-placed', c => c.server?.state === 'down' && !isPlaced(c)],
+  ['not-placed', c => c.server?.state === 'down' && !isPlaced(c) && !isEnteringReplica(c)],
   [failedCheckCode, c => c.server?.state === 'down'],
   ['recovering', isRecovering],
-  ['entering', c => c.server?.state === 'entering'],
+  ['entering', c => c.server?.state === 'entering' && !isEnteringReplica(c)],
   ['unknown-pool', c => c.server !== undefined && unknownPool(c) !== undefined],
   // servers in traffic
   ['restarted', c => recentRestarts(c) > 0 && !isCrashLoop(c)],

@@ -41,10 +41,32 @@ function pool(
 }
 
 /** @param serving the replicas on each host */
-function scaled(name: string, pool: string | undefined, words: string, serving: readonly number[]): ScaleReport {
+function scaled(
+  name: string,
+  pool: string | undefined,
+  words: string,
+  serving: readonly number[],
+): ScaleReport {
   const number = serving.reduce((sum, count) => sum + count, 0)
-  const hosts = serving.map((count, index) => ({ name: `host-${index + 1}`, serving: count, starting: 0, isLost: false, note: '' }))
-  return { name, pool, min: 0, max: 12, number, serving: number, starting: 0, isSetByHand: false, sentence: `${name}: ${words}`, hosts }
+  const hosts = serving.map((count, index) => ({
+    name: `host-${index + 1}`,
+    serving: count,
+    starting: 0,
+    isLost: false,
+    note: '',
+  }))
+  return {
+    name,
+    pool,
+    min: 0,
+    max: 12,
+    number,
+    serving: number,
+    starting: 0,
+    isSetByHand: false,
+    sentence: `${name}: ${words}`,
+    hosts,
+  }
 }
 
 function change(agoS: number, what: string, why: string, who = '') {
@@ -149,8 +171,18 @@ export const REPORTS = {
     pools: [pool('web', 5), pool('api', 0)],
     scale: [
       scaled('web', 'web', '5 replicas (3 to 12). 140 requests/s need 4.6.', [3, 2, 0]),
-      scaled('api', 'api', '0 replicas (0 to 4). Nobody has come; the next request starts one.', [0, 0]),
-      scaled('jobs', undefined, '12 replicas. The number is fixed.', Array.from({ length: 12 }, () => 1)),
+      scaled(
+        'api',
+        'api',
+        '0 replicas (0 to 4). Nobody has come; the next request starts one.',
+        [0, 0],
+      ),
+      scaled(
+        'jobs',
+        undefined,
+        '12 replicas. The number is fixed.',
+        Array.from({ length: 12 }, () => 1),
+      ),
     ],
   },
   first: {

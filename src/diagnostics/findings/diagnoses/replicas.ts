@@ -21,8 +21,10 @@ export const REPLICA_DIAGNOSES = {
   'replica-starting': {
     severity: 'wished',
     isDetail: true,
-    sentence: ({ service }) =>
-      say`${service?.node} has been starting the new replica ${service?.name} for ${age(service?.stateAgeMs)}`,
+    sentence: ({ name, service, server }) =>
+      server !== undefined
+        ? say`${name} is a new replica, and is entering pool ${server.pool}`
+        : say`${service?.node} has been starting the new replica ${service?.name} for ${age(service?.stateAgeMs)}`,
   },
   'pool-asleep': {
     severity: 'ok',
