@@ -1,7 +1,7 @@
 /** Deploys of a service with `scale`. scaled-deploy-containers.test.ts has images and a registry. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, test } from 'vitest'
+import { expect, onTestFailed, test } from 'vitest'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import {
   askMany,
@@ -37,6 +37,10 @@ class Ring {
     this.putVersion('v1')
     this.lb = tier.balancer(cluster, {}, check)
     while (this.hosts.length < hosts) this.addHost()
+    onTestFailed(() => {
+      for (const { name, process } of [this.lb, ...this.hosts])
+        console.error(`${name}:\n${process.output.slice(-4_000)}`)
+    })
   }
 
   addHost(): TierAgent {
