@@ -117,7 +117,7 @@ export class DeployRun {
   async #deployTo(node: string, { isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const { record, agentStop } = this.#deps
     const target = this.#target(node)
-    using loss = this.#plan.scaledHosts.includes(node) ? new HostLoss(target) : undefined
+    using loss = this.#plan.scaledHosts.includes(node) ? await HostLoss.watch(target) : undefined
     const signal = AbortSignal.any([this.#signal, loss?.signal ?? this.#signal])
     let outcome: RolloutOutcome
     let hasBegun = false
@@ -159,6 +159,7 @@ export class DeployRun {
     const signal = AbortSignal.any([agentStop, loss?.signal ?? agentStop])
     const untilMs = clock.nowMs() + PATIENCE_MS
     for (let tries = 0; ; tries++) {
+      signal.throwIfAborted()
       try {
         const { stopsFirst } = await apiRequest(socket, 'POST /v1/restart', request, signal)
         if (stopsFirst === true) record.add({ code: 'host-stops-first', node })

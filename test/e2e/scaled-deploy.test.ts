@@ -13,13 +13,13 @@ import {
   type TierAgent,
   verdictOn,
 } from '../../lab/harness/tier.ts'
-import { eventually, until } from '../../lab/harness/wait.ts'
+import { eventually } from '../../lab/harness/wait.ts'
 
 const cluster = { encrypt: Buffer.alloc(32, 9).toString('base64') }
 const EVERYWHERE = ['restart', 'web', '--everywhere', '--watch-for']
-/** Passes its checks, and answers all other requests with an error. */
+/** Passes its checks, and answers the requests of the load with an error. */
 const BAD_APP = `require('node:http').createServer((request, response) => {
-  response.writeHead(request.url === '/ok' ? 200 : 500).end()
+  response.writeHead(request.headers['x-request-id'] ? 500 : 200).end()
 }).listen(process.env.PORT, process.env.HOST)`
 
 /** A balancer and hosts that share the service `web`. A server names its host and version in each answer. */
@@ -75,7 +75,7 @@ class Ring {
   }
 
   async versions(): Promise<string[]> {
-    const names = await askMany(this.tier.site, 30)
+    const names = await askMany(this.tier.site)
     return [...new Set(names.map(name => name.replace(/^host-\d-/, '')))]
   }
 
@@ -103,6 +103,11 @@ class Ring {
       return fewest
     }
   }
+}
+
+/** Waits for a condition that costs the agents some work. */
+async function until(isSo: () => boolean | Promise<boolean>): Promise<void> {
+  await eventually(isSo, Boolean)
 }
 
 async function pidsOn(...hosts: readonly TierAgent[]): Promise<number[]> {
@@ -135,7 +140,7 @@ test('a host that freezes during a deploy gets no requests afterwards, until its
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const ring = new Ring(tier, 3, { scale: 3 }, { http: '/' })
+  const ring = new Ring(tier, 3, { scale: 3, ready: { http: '/', timeout: '2m' } }, { http: '/' })
   const [, , frozen] = ring.hosts as [TierAgent, TierAgent, TierAgent]
   await eventually(
     () => readyIn(ring.lb),
@@ -148,6 +153,7 @@ test('a host that freezes during a deploy gets no requests afterwards, until its
   const command = ring.deploy('1s')
   await until(() => command.output.includes('host-1: starting'))
   await ring.signal(frozen, pids, 'STOP')
+  await until(async () => (await ring.lb.status()).members.failed === 1)
   writeFileSync(gate, '')
   expect(await command.exited, command.output).toBe(0)
   expect(command.output).toMatch(/host-3: the host is lost[^]*host-3 has missed the deploy/)
@@ -193,8 +199,7 @@ test('a version that answers with errors stays on the first host, and the good r
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const ok = { http: '/ok' }
-  const ring = new Ring(tier, 2, { scale: 4, ready: ok }, { ...PATIENT_CHECK, ...ok })
+  const ring = new Ring(tier, 2, { scale: 4 })
   const [first, second] = ring.hosts as [TierAgent, TierAgent]
   await until(async () => (await pidsOn(first)).length === 2 && (await pidsOn(second)).length === 2)
   await ring.untilServing(4)

@@ -271,6 +271,56 @@ test('a host does not begin if a host with an earlier name wants to begin in the
   expect(restarted).toEqual([])
 })
 
+/** Three hosts with `scale`. `web-1` runs no replica. A host fails when `failed` has its name. */
+function scaledRing(failed: ReadonlySet<string>, steps: string[] = []): Script {
+  const members = () =>
+    ['web-1', 'web-2', 'web-3'].map(name => ({
+      ...memberOf(name, failed.has(name) ? 'failed' : 'alive'),
+      tags: { 'pool.web': '', 'scale.web': `a2b2n2${name === 'web-1' ? '' : 'r1'}@` },
+    }))
+  return {
+    'GET /v1/members': () => ({ members: members() }),
+    'GET /v1/status': () => ({ services: [], templates: [{ name: 'web', pool: 'web' }] }),
+    'POST /v1/deploy-step': (node, { step }) => {
+      steps.push(`${step} ${node}`)
+      return { step: 'noted' }
+    },
+  }
+}
+
+test('with scale, a deploy goes on without a host that is lost in its turn, and does not tell it the end', async () => {
+  const [failed, steps] = [new Set<string>(), [] as string[]]
+  const { run, restarted } = await standUp({
+    ...scaledRing(failed, steps),
+    'GET /v1/rollout': node => (node === 'web-3' && failed.add(node) ? STARTING : READY),
+  })
+  const { stderr, exit } = await run()
+  expect({ restarted, exit }).toEqual({ restarted: ['web-2', 'web-3', 'web-1'], exit: 0 })
+  expect(stderr).toMatch(/web-3: the host is lost[^]*web-3 has missed the deploy/)
+  expect(steps.filter(step => step.startsWith('complete')).sort()).toEqual(['complete web-1', 'complete web-2'])
+})
+
+test('with scale, the loss of the watched host ends the deploy, and no host is outdated', async () => {
+  const [failed, steps] = [new Set<string>(), [] as string[]]
+  const { run, restarted } = await standUp({
+    ...scaledRing(failed, steps),
+    'GET /v1/rollout': node => failed.add(node) && STARTING,
+  })
+  const { stderr, exit } = await run()
+  expect({ restarted, exit }).toEqual({ restarted: ['web-2'], exit: 1 })
+  expect(stderr).toContain('web-2 failed: the host was lost before the new version was proved')
+  expect(steps.join()).not.toContain('complete')
+})
+
+test('with scale, the next host is watched if the replica of the first one has gone', async () => {
+  const none = { ...READY, why: { code: 'rollout-no-replica' } }
+  const { run } = await standUp({
+    ...scaledRing(new Set()),
+    'GET /v1/rollout': node => (node === 'web-3' ? READY : none),
+  })
+  expect((await run()).stderr.match(/\S+ ready; watching/g)).toEqual(['web-3: ready; watching'])
+})
+
 test('--watch-for sets how long the first host is watched', async () => {
   const { run } = await standUp()
   await expect(run({ watchFor: '2' })).rejects.toThrow('takes a time from 0 to 1h, such as 2s')
