@@ -80,6 +80,7 @@ async function deploy(web: string, lb: string): Promise<void> {
   )
   await ask(lb, 'POST /v1/deploy-progress', { id: 'other', service: 'api', done: 0, total: 1 })
   await ask(lb, 'DELETE /v1/deploy', { service: 'api' })
+  await ask(web, 'POST /v1/deploy-step', { service, deploy: 1, step: 'begun' })
   await ask(lb, 'GET /v1/report')
   const { id } = await ask(web, 'POST /v1/deploy', { id: 'own', service })
   const progress = () => ask(web, 'GET /v1/deploy', { service, after: 0 })

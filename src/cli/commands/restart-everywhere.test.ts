@@ -297,7 +297,10 @@ test('with scale, a deploy goes on without a host that is lost in its turn, and 
   const { stderr, exit } = await run()
   expect({ restarted, exit }).toEqual({ restarted: ['web-2', 'web-3', 'web-1'], exit: 0 })
   expect(stderr).toMatch(/web-3: the host is lost[^]*web-3 has missed the deploy/)
-  expect(steps.filter(step => step.startsWith('complete')).sort()).toEqual(['complete web-1', 'complete web-2'])
+  expect(steps.filter(step => step.startsWith('complete')).sort()).toEqual([
+    'complete web-1',
+    'complete web-2',
+  ])
 })
 
 test('with scale, the loss of the watched host ends the deploy, and no host is outdated', async () => {
