@@ -207,6 +207,8 @@ export function stayingShares(peers: readonly Peer[], service: string): Share[] 
 
 /** True while this host has replicas that others will replace. False if none is left, or they have no other place. */
 export function isHandingOver(own: Share, others: readonly Share[]): boolean {
-  const isOneComing = sumOf(others, 'starting') + sumOf(others, 'room') > 0
+  // A barred host announces no room, but it starts a replica that no other host can take.
+  const isLastResort = ({ obstacle, failed }: Share) => obstacle === 'starts-fail' && failed === 0
+  const isOneComing = sumOf(others, 'starting') + sumOf(others, 'room') > 0 || others.some(isLastResort)
   return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.number)
 }
