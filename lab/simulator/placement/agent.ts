@@ -19,9 +19,8 @@ import {
 import { BALANCER_ROLE } from '../../../src/cluster/tags/tags.ts'
 import type { Tags } from '../../../src/serf/index.ts'
 import type { SimulatedMember } from '../simulated-member.ts'
-import type { Fleet, Service } from './fleet.ts'
+import type { FleetPart, MachinePart, Service } from './parts.ts'
 import { HealthChecks } from './health-checks.ts'
-import type { Machine } from './machine.ts'
 
 /** The news of this time make one pass. With 1 ms, a run of 50 hosts takes several times as long. */
 const WAKE_MS = 20
@@ -34,8 +33,8 @@ const SLEEP_MS = 3_000
 /** Does the scheduler's work: it connects the real `Placement` with real gossip and a machine's replicas. */
 export class Agent {
   shares: ReadonlyMap<string, Share> = new Map()
-  readonly #fleet: Fleet
-  readonly #machine: Machine
+  readonly #fleet: FleetPart
+  readonly #machine: MachinePart
   readonly #member: SimulatedMember
   readonly #placement: Placement
   readonly #peers = new Map<string, Peer>()
@@ -49,7 +48,7 @@ export class Agent {
   #isAlone = false
   #isStopped = false
 
-  constructor(fleet: Fleet, machine: Machine) {
+  constructor(fleet: FleetPart, machine: MachinePart) {
     this.#fleet = fleet
     this.#machine = machine
     this.#member = fleet.ring.start(machine.name)
@@ -198,13 +197,13 @@ export class Agent {
       return this.#after(0, () => take(share && { ...share, marked: 0 }))
     }
     const answer = () => {
-      const share = asked.agent && asked.agent.#answer(service)
+      const share = asked.agent?.answer(service)
       ring.network.packet(host, this.#machine.name, () => this.#machine.run(() => take(share)))
     }
     ring.network.packet(this.#machine.name, host, () => asked.run(answer))
   }
 
-  #answer(service: string): Share | undefined {
+  answer(service: string): Share | undefined {
     if (this.#isWoken) this.#pass()
     const share = this.shares.get(service) ?? emptyShare()
     return sharesIn(shareTags(service, share)).get(service)

@@ -1,6 +1,7 @@
 /** Single events on whole rings. All times are virtual. */
 import { expect, test } from 'vitest'
-import { Fleet, type FleetConfig, type Service } from './fleet.ts'
+import { Fleet } from './fleet.ts'
+import type { FleetConfig, Service } from './parts.ts'
 
 const START_MS = 1_000
 /** A simulated start takes up to 30 % longer than the mean. */

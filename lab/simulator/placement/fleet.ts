@@ -6,32 +6,7 @@ import { SimulatedRing } from '../simulated-ring.ts'
 import { sum } from '../statistics.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { Machine } from './machine.ts'
-
-/** A service with `scale`, which all hosts have. */
-export interface Service {
-  readonly name: string
-  readonly pool: string | undefined
-  readonly min: number
-  readonly max: number
-  readonly perHost: number
-}
-
-export interface FleetConfig {
-  readonly seed: number
-  readonly hosts: number
-  readonly balancers: number
-  /** True: the first hosts are the balancers. False: balancers have machines of their own. */
-  readonly hasBalancersOnHosts: boolean
-  readonly services: readonly Service[]
-  /** The mean time from the start of a replica until it serves. */
-  readonly startMs: number
-  /** The share of packets that are lost. */
-  readonly loss: number
-  /** False: new tags travel only by gossip, so news are often late. */
-  readonly sendsDirectly: boolean
-  /** Switches off the asks before a drain: a host takes the last announcement for the answer. */
-  readonly trustsGossip: boolean
-}
+import type { FleetConfig, FleetPart, MachinePart, Service } from './parts.ts'
 
 /** The machines boot at random times within this time. */
 const BOOT_MS = 1_000
@@ -39,7 +14,7 @@ const BOOT_MS = 1_000
 const UNKNOWN_LOSS_MS = 15_000
 
 /** Hosts and balancers on a simulated ring. It knows the truth, and checks each drain against it. */
-export class Fleet {
+export class Fleet implements FleetPart {
   readonly config: FleetConfig
   readonly ring: SimulatedRing
   readonly clock: VirtualClock
@@ -120,7 +95,7 @@ export class Fleet {
     return peer
   }
 
-  noteEffect({ name }: Machine, effect: Exclude<Effect, { kind: 'ask' }>): void {
+  noteEffect({ name }: MachinePart, effect: Exclude<Effect, { kind: 'ask' }>): void {
     this.counts[effect.kind === 'start' ? 'starts' : 'stops']++
     if (effect.cause.code === 'rebalance') this.counts.moves++
     this.say(`  ${name} ${effect.kind}s ${effect.service}: ${Object.values(effect.cause).join(' ')}`)
@@ -131,7 +106,7 @@ export class Fleet {
   }
 
   /** A drain must leave N replicas. If N has risen and the host cannot know it yet, its own number counts. */
-  noteDrain(machine: Machine, name: string): void {
+  noteDrain(machine: MachinePart, name: string): void {
     this.counts.drains++
     this.#losses = this.#losses.filter(({ atMs }) => atMs > this.clock.nowMs() - UNKNOWN_LOSS_MS)
     const service = this.config.services.find(candidate => candidate.name === name)

@@ -1,5 +1,5 @@
 import type { Peer } from '../../../src/placement/index.ts'
-import type { Fleet } from './fleet.ts'
+import type { FleetPart } from './parts.ts'
 
 /** HAProxy's checks take this long to find a server down, and to find it up again. */
 const FALL_MS = 1_100
@@ -7,11 +7,11 @@ const RISE_MS = 500
 
 /** A model of one balancer's health checks. It checks each host as a whole. */
 export class HealthChecks {
-  readonly #fleet: Fleet
+  readonly #fleet: FleetPart
   readonly #balancer: string
   readonly #hosts = new Map<string, { isDown: boolean; confirmedAtMs: number }>()
 
-  constructor(fleet: Fleet, balancer: string) {
+  constructor(fleet: FleetPart, balancer: string) {
     this.#fleet = fleet
     this.#balancer = balancer
   }

@@ -1,10 +1,10 @@
 import type { Placement, SavedPlacement } from '../../../src/placement/index.ts'
 import { Agent } from './agent.ts'
-import type { Fleet } from './fleet.ts'
+import type { FleetPart, MachinePart } from './parts.ts'
 import { Replicas } from './replicas.ts'
 
 /** A simulated computer: its power, its disk, its replicas, and its agent. */
-export class Machine {
+export class Machine implements MachinePart {
   readonly name: string
   readonly isHost: boolean
   readonly isBalancer: boolean
@@ -14,13 +14,13 @@ export class Machine {
   isOn = false
   isEmptied = false
   isOutdated = false
-  readonly #fleet: Fleet
+  readonly #fleet: FleetPart
   /** Counts the power cuts. A timer of an earlier life does nothing. */
   #life = 0
   /** The timers that wait for the end of a freeze. Undefined if the machine runs. */
   #frozen: (() => void)[] | undefined
 
-  constructor(fleet: Fleet, name: string, roles: { isHost: boolean; isBalancer: boolean }) {
+  constructor(fleet: FleetPart, name: string, roles: { isHost: boolean; isBalancer: boolean }) {
     this.#fleet = fleet
     this.name = name
     this.isHost = roles.isHost

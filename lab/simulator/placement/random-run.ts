@@ -2,7 +2,8 @@
 import { type Random, seededRandom } from '../../../src/base/index.ts'
 import { HOST_REPLICAS_MAX } from '../../../src/placement/index.ts'
 import { Director, EVENTS, type EventName } from './events.ts'
-import { Fleet, type FleetConfig, type Service } from './fleet.ts'
+import { Fleet } from './fleet.ts'
+import type { FleetConfig, Service } from './parts.ts'
 
 export interface PlacementRun {
   readonly seed: number

@@ -1,8 +1,7 @@
 import type { Replica } from '../../../src/placement/index.ts'
-import type { Fleet } from './fleet.ts'
-import type { Machine } from './machine.ts'
+import type { FleetPart, MachinePart } from './parts.ts'
 
-interface Process {
+interface Instance {
   readonly service: string
   readonly name: string
   state: Replica['state']
@@ -16,47 +15,47 @@ const PAUSE_MS_MAX = 30_000
 
 /** A model of one machine's supervisor. It restarts a crashed replica after a pause that doubles. */
 export class Replicas {
-  readonly #fleet: Fleet
-  readonly #machine: Machine
+  readonly #fleet: FleetPart
+  readonly #machine: MachinePart
   /** The services whose starts fail on this machine. */
   readonly #broken = new Set<string>()
-  #processes: Process[] = []
+  #instances: Instance[] = []
 
-  constructor(fleet: Fleet, machine: Machine) {
+  constructor(fleet: FleetPart, machine: MachinePart) {
     this.#fleet = fleet
     this.#machine = machine
   }
 
   of(service: string): Replica[] {
-    return this.#processes
-      .filter(process => process.service === service)
+    return this.#instances
+      .filter(instance => instance.service === service)
       .map(({ name, state }) => ({ name, state }))
   }
 
   serving(service: string): number {
     let count = 0
-    for (const process of this.#processes)
-      if (process.service === service && process.state === 'serving') count++
+    for (const instance of this.#instances)
+      if (instance.service === service && instance.state === 'serving') count++
     return count
   }
 
   start(service: string): void {
     let name = service
-    for (let i = 2; this.#processes.some(process => process.name === name); i++)
+    for (let i = 2; this.#instances.some(instance => instance.name === name); i++)
       name = `${service}-${i}`
-    const process: Process = { service, name, state: 'starting', crashes: 0 }
-    this.#processes.push(process)
-    this.#launch(process, 0)
+    const instance: Instance = { service, name, state: 'starting', crashes: 0 }
+    this.#instances.push(instance)
+    this.#launch(instance, 0)
   }
 
   stop(name: string): void {
-    const process = this.#processes.find(candidate => candidate.name === name)
-    if (process === undefined) return
-    const wasServing = process.state === 'serving'
-    process.state = 'stopping'
-    if (wasServing) this.#fleet.noteDrain(this.#machine, process.service)
+    const instance = this.#instances.find(candidate => candidate.name === name)
+    if (instance === undefined) return
+    const wasServing = instance.state === 'serving'
+    instance.state = 'stopping'
+    if (wasServing) this.#fleet.noteDrain(this.#machine, instance.service)
     this.#machine.after(this.#fleet.between(100, 2_000), () => {
-      this.#processes = this.#processes.filter(other => other !== process)
+      this.#instances = this.#instances.filter(other => other !== instance)
       this.#machine.agent?.wake()
     })
   }
@@ -65,10 +64,10 @@ export class Replicas {
   crash(service: string, staysBroken: boolean): void {
     if (staysBroken) this.#broken.add(service)
     this.#machine.run(() => {
-      for (const process of this.#processes) {
-        if (process.service !== service || process.state !== 'serving') continue
+      for (const instance of this.#instances) {
+        if (instance.service !== service || instance.state !== 'serving') continue
         this.#fleet.noteLoss(service)
-        this.#crashed(process)
+        this.#crashed(instance)
       }
     })
   }
@@ -78,25 +77,25 @@ export class Replicas {
   }
 
   clear(): void {
-    const serving = this.#processes.filter(({ state }) => state === 'serving')
-    this.#processes = []
+    const serving = this.#instances.filter(({ state }) => state === 'serving')
+    this.#instances = []
     for (const { service } of serving) this.#fleet.noteLoss(service)
   }
 
-  #launch(process: Process, pauseMs: number): void {
+  #launch(instance: Instance, pauseMs: number): void {
     const { startMs } = this.#fleet.config
     this.#machine.after(pauseMs + this.#fleet.between(0.7 * startMs, 1.3 * startMs), () => {
-      if (process.state === 'stopping') return
-      if (this.#broken.has(process.service)) return this.#crashed(process)
-      process.state = 'serving'
-      process.crashes = 0
+      if (instance.state === 'stopping') return
+      if (this.#broken.has(instance.service)) return this.#crashed(instance)
+      instance.state = 'serving'
+      instance.crashes = 0
       this.#machine.agent?.wake()
     })
   }
 
-  #crashed(process: Process): void {
-    process.state = ++process.crashes >= CRASHES_MAX ? 'failed' : 'restarting'
-    this.#launch(process, Math.min(PAUSE_MS_MAX, PAUSE_MS_MIN * 2 ** (process.crashes - 1)))
+  #crashed(instance: Instance): void {
+    instance.state = ++instance.crashes >= CRASHES_MAX ? 'failed' : 'restarting'
+    this.#launch(instance, Math.min(PAUSE_MS_MAX, PAUSE_MS_MIN * 2 ** (instance.crashes - 1)))
     this.#machine.agent?.wake()
   }
 }

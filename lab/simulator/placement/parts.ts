@@ -1,0 +1,82 @@
+/** The settings of a fleet, and what its parts know of each other. */
+import type { Random } from '../../../src/base/index.ts'
+import type {
+  Effect,
+  Peer,
+  Placement,
+  Replica,
+  SavedPlacement,
+  Share,
+} from '../../../src/placement/index.ts'
+import type { SerfMember } from '../../../src/serf/index.ts'
+import type { SimulatedRing } from '../simulated-ring.ts'
+import type { VirtualClock } from '../virtual-clock.ts'
+
+/** A service with `scale`, which all hosts have. */
+export interface Service {
+  readonly name: string
+  readonly pool: string | undefined
+  readonly min: number
+  readonly max: number
+  readonly perHost: number
+}
+
+export interface FleetConfig {
+  readonly seed: number
+  readonly hosts: number
+  readonly balancers: number
+  /** True: the first hosts are the balancers. False: balancers have machines of their own. */
+  readonly hasBalancersOnHosts: boolean
+  readonly services: readonly Service[]
+  /** The mean time from the start of a replica until it serves. */
+  readonly startMs: number
+  /** The share of packets that are lost. */
+  readonly loss: number
+  /** False: new tags travel only by gossip, so news are often late. */
+  readonly sendsDirectly: boolean
+  /** Switches off the asks before a drain: a host takes the last announcement for the answer. */
+  readonly trustsGossip: boolean
+}
+
+/** `Fleet`, as its machines use it. */
+export interface FleetPart {
+  readonly config: FleetConfig
+  readonly ring: SimulatedRing
+  readonly clock: VirtualClock
+  readonly random: Random
+  readonly wanted: ReadonlyMap<string, number>
+  readonly counts: { tagChanges: number }
+  machine(name: string): MachinePart
+  between(min: number, max: number): number
+  peerOf(member: SerfMember): Peer
+  noteEffect(machine: MachinePart, effect: Exclude<Effect, { kind: 'ask' }>): void
+  noteLoss(service: string): void
+  noteDrain(machine: MachinePart, service: string): void
+}
+
+/** `Machine`, as its agent, its replicas and other machines use it. */
+export interface MachinePart {
+  readonly name: string
+  readonly isHost: boolean
+  readonly isBalancer: boolean
+  readonly isRunning: boolean
+  readonly isEmptied: boolean
+  readonly isOutdated: boolean
+  readonly disk: { readonly saved: SavedPlacement; readonly atMs: number } | undefined
+  readonly replicas: {
+    of(service: string): Replica[]
+    serving(service: string): number
+    start(service: string): void
+    stop(name: string): void
+  }
+  readonly agent:
+    | {
+        readonly shares: ReadonlyMap<string, Share>
+        wake(): void
+        answer(service: string): Share | undefined
+      }
+    | undefined
+  run(action: () => void): void
+  after(delayMs: number, action: () => void): void
+  save(placement: Placement): void
+}
