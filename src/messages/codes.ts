@@ -43,7 +43,7 @@ export type CodedMessage =
 export type ScaleReason =
   | { readonly code: 'scale-by-hand'; readonly name: string }
   /** `unwatched`: no balancer wants a number for the pool. */
-  | { readonly code: 'scale-fixed' | 'scale-asleep' | 'scale-unwatched' }
+  | { readonly code: 'scale-fixed' | 'scale-asleep' | 'scale-woken' | 'scale-unwatched' }
   /** These balancers want the number. This node does not know their reason. */
   | { readonly code: 'scale-wanted'; readonly balancers: readonly string[] }
   | { readonly code: 'scale-failing' | 'scale-deploy' | 'scale-no-help' }

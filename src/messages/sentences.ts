@@ -235,6 +235,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   // These are sentences of their own, after the number.
   'scale-by-hand': ({ name }) => say`Set by hand, until: muster scale ${name} --auto`,
   'scale-fixed': 'The number is fixed',
+  'scale-woken': 'A request waits for the first replica',
   'scale-asleep': 'Nobody has come; the next request starts one',
   'scale-unwatched': 'No balancer counts its requests, so the number stays',
   'scale-wanted': ({ balancers }) => say`The number follows the traffic on ${balancers}`,

@@ -34,6 +34,8 @@ export type DemandReason =
   | { readonly code: 'no-help' }
   /** `min` is 0, and nobody has come. The next request starts a replica. */
   | { readonly code: 'asleep' }
+  /** A request has just ended that sleep. */
+  | { readonly code: 'woken' }
 
 /** Requests *wait* in HAProxy's queue, or inside the servers. A wait counts when it has lasted for 10 s. */
 export type DemandTrouble =

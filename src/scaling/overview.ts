@@ -122,6 +122,7 @@ const REASON_CODES: readonly DemandReason['code'][] = [
   'deploy',
   'no-help',
   'asleep',
+  'woken',
 ]
 const TROUBLES: readonly DemandTrouble[] = ['at-max', 'needs-concurrency', 'no-help', 'hosts-busy']
 const HUNDREDTHS = count(0.01)

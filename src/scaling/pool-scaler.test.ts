@@ -94,7 +94,7 @@ test('a waiting request ends a sleep before the next second', () => {
   const scaler = scalerOf([host('a', { min: 0, serving: 0 })])
   expect(run(scaler, 1, { ready: 0 })).toMatchObject({ wanted: 0, reason: { code: 'asleep' } })
   expect([scaler.wake(), scaler.wake()]).toEqual([true, false])
-  expect(scaler.demand()?.wanted).toBe(1)
+  expect(scaler.demand()).toMatchObject({ wanted: 1, reason: { code: 'woken' } })
   expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(1)
 })
 

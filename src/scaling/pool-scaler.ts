@@ -77,6 +77,7 @@ export class PoolScaler {
   wake(): boolean {
     if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
     this.raiseTo(1)
+    this.#advice = { ...this.#advice, reason: { code: 'woken' } } // the request is not counted yet
     this.#waking = { at: this.#seconds, hasFailed: false }
     return true
   }
