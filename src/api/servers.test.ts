@@ -94,6 +94,7 @@ const FOR_VIEWERS = [
   'GET /v1/members',
   'GET /v1/rollout',
   'GET /v1/report',
+  'GET /v1/scale',
   'GET /v1/status',
   'GET /v1/stream',
   'GET /v1/traffic',
@@ -103,8 +104,10 @@ const FOR_VIEWERS = [
 const ACTIONS_OF_OPERATORS = [
   'DELETE /v1/deploy',
   'DELETE /v1/drain',
+  'DELETE /v1/scale',
   'POST /v1/drain',
   'POST /v1/restart',
+  'POST /v1/scale',
 ]
 const FOR_AGENTS = [
   'DELETE /v1/deploy',
@@ -134,7 +137,7 @@ test('the unix socket answers all requests, except a login and the one for priva
   ).toEqual(['GET /v1/certificates', 'POST /v1/login'])
 })
 
-test('a stranger may do nothing, a viewer may read, and an operator may also drain and restart', async () => {
+test('a stranger may do nothing, a viewer may read, and an operator may also drain, restart and scale', async () => {
   expect(await allowedWithKey()).toEqual([])
   expect(await allowedWithKey(await keyFor('metrics'))).toEqual(['GET /metrics'])
   expect(await allowedWithKey(await keyFor('viewer'))).toEqual(FOR_VIEWERS.toSorted())

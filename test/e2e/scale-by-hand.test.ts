@@ -84,7 +84,7 @@ test('a host without a replica is well, and a lost host is named as replaced', {
   await eventually(
     () => tier.ask(lb, 'status'),
     text =>
-      /^host-2 is lost, and replaced\.[\s\S]*none on host-2 \(lost\)/.test(text) ||
+      text.includes('host-2 is lost, and replaced') &&
       text.includes('2 on host-3, none on host-2 (lost)'),
   )
 })
