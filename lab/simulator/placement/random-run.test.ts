@@ -10,7 +10,7 @@ function problemsOf(seeds: readonly number[], trustsGossip = false): string[] {
 }
 
 test('after overlapping faults there are exactly N replicas, and no planned event leaves too few', () => {
-  expect(problemsOf([4, 5, 8, 9, 12, 43])).toEqual([])
+  expect(problemsOf([4, 5, 9, 12, 43, 224])).toEqual([])
 })
 
 test('without the asks before a drain, the same check finds a replica too few', () => {

@@ -115,9 +115,18 @@ function comesToRest(fleet: Fleet): boolean {
   const isAtRest = () => {
     const changes = fleet.counts.starts + fleet.counts.stops
     if (changes !== last.changes) last = { changes, atMs: fleet.clock.nowMs() }
-    return fleet.clock.nowMs() - last.atMs >= REST_MS && fleet.isExact() && fleet.ring.converged()
+    return fleet.clock.nowMs() - last.atMs >= REST_MS && fleet.isExact() && seeEachOther(fleet)
   }
   return fleet.ring.runUntil(isAtRest, REST_WITHIN_MS, 1_000) !== undefined
+}
+
+function seeEachOther(fleet: Fleet): boolean {
+  return fleet.ring.running.every(({ serf }) => {
+    const members = serf?.core.members() ?? []
+    return (
+      members.filter(member => fleet.peerOf(member).status === 'alive').length === fleet.machines.length
+    )
+  })
 }
 
 /** Returns a function that notes if a service has fewer replicas than both its N of now, and its N of then. */

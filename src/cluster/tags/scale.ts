@@ -138,11 +138,15 @@ export function balancerViewIn(tags: Tags): BalancerView | undefined {
   }
 }
 
-/** Returns a member as placement sees it. */
+/**
+ * Returns a member as placement sees it. A leaving member counts as alive: its shares say that it is emptied.
+ * After a leave during a split, a member can seem to be leaving long after it has come back.
+ */
 export function peerOf({ name, status, tags }: SerfMember): Peer {
   return {
     name,
-    status: status === 'alive' || status === 'failed' ? status : 'left',
+    status:
+      status === 'leaving' ? 'alive' : status === 'alive' || status === 'failed' ? status : 'left',
     shares: sharesIn(tags),
     balancer: balancerViewIn(tags),
   }
