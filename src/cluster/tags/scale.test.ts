@@ -52,7 +52,7 @@ test('a host at rest has a short tag', () => {
 
 test('a forged tag is left out, or gives a share within the limits', () => {
   const field = fc.tuple(
-    fc.constantFrom(...'abnrscmfxzEOSUV-@'),
+    fc.constantFrom(...'abnrscmfxzEOSUV-@'.split('')),
     fc.oneof(fc.nat(9), fc.nat(300), fc.maxSafeNat()),
   )
   let valid = 0
