@@ -16,7 +16,7 @@ test('a balancer without traffic wants what the traffic of the other needs, and 
     balancer: { stats: false, frontends },
   })
   await Promise.all([first, second].map(balancer => untilWanted(balancer, 1)))
-  await using load = loadOn(tier, { ratePerSecond: 12, timeoutMs: 60_000 })
+  await using load = loadOn(tier, { url: `${tier.site}work`, ratePerSecond: 10, timeoutMs: 60_000 })
   await Promise.all([first, second].map(balancer => untilWanted(balancer, 3)))
   expect(await load.stop()).toMatchObject({ lost: 0 })
   await tier.signal('lb-2', 'TERM')

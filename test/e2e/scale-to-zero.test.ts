@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { ask, PATIENT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
 import { wantedOn } from '../support/wanted.ts'
 
 const PATIENT = { check: PATIENT_CHECK, hold: { time: '50s' }, timeouts: { server: '60s' } }
@@ -44,12 +44,11 @@ test('an open WebSocket keeps the last replica, also across a reload', { tags: '
   await once(socket, 'open')
   /** The pool `other` has a longer `down_after`. When it sleeps again, `web` has had the time for that, too. */
   const outlastOther = async () => {
-    await fetch(`${tier.site}other`, { signal: AbortSignal.timeout(1_500) }).catch(() => undefined)
-    for (const number of [1, 0])
-      await eventually(
-        () => wantedOn(balancer, 'other'),
-        wanted => wanted === number,
-      )
+    const visitor = new AbortController()
+    fetch(`${tier.site}other`, { signal: visitor.signal }).catch(() => undefined)
+    await until(async () => (await wantedOn(balancer, 'other')) === 1)
+    visitor.abort()
+    await until(async () => (await wantedOn(balancer, 'other')) === 0)
     expect(await wantedOn(balancer, 'web')).toBe(1)
   }
   await outlastOther()

@@ -18,6 +18,9 @@ export class CpuLimits implements Disposable {
       if (Date.now() - Number.parseInt(name.slice(PREFIX.length), 10) > LEFTOVER_MS)
         remove(join(ROOT, name))
     this.#directory = mkdtempSync(join(ROOT, `${PREFIX}${Date.now()}-`))
+    // By default, all programs together would get the share of one process on a busy machine. Now it is that of ten.
+    const [file, weight] = IS_VERSION_1 ? ['cpu.shares', '10240'] : ['cpu.weight', '1000']
+    writeFileSync(join(this.#directory, file), weight)
     if (!IS_VERSION_1) writeFileSync(join(this.#directory, 'cgroup.subtree_control'), '+cpu')
   }
 
