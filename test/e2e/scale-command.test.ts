@@ -1,5 +1,5 @@
 /** `balancer.pools.web.scale.command`: a shell script starts and stops real agents with a server each. */
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { MUSTER } from '../../lab/harness/programs.ts'
@@ -68,6 +68,11 @@ async function openSite(servers: number) {
       }
       return tier.muster(name, host, { cluster: cluster(host), balancer }, env)
     },
+    /** Gives a balancer the number of an earlier agent. A new balancer would look for servers for 35 s. */
+    remember(host: number, replicas: number) {
+      mkdirSync(path(`lb-${host}/s`), { recursive: true })
+      writeFileSync(path(`lb-${host}/s/scale-numbers`), `web ${replicas}\n`)
+    },
     /** Kills an agent together with its server. */
     async kill(n: number) {
       const { services } = await apiRequest(path(`${n}.sock`), 'GET /v1/status')
@@ -90,6 +95,7 @@ async function change(tier: Tier, agent: TierAgent, from: string, to: string): P
 
 test('a command brings a pool to its minimum, and brings back servers that were killed', async () => {
   await using site = await openSite(1)
+  site.remember(1, 1)
   const lb = site.balancer(
     1,
     { min: 2, max: 4 },
@@ -103,7 +109,9 @@ test('a command brings a pool to its minimum, and brings back servers that were 
   await until(() => site.calls().length > before)
   await untilReady(lb, ['web-1', 'web-2'])
   expect(new Set(site.calls())).toEqual(new Set(['lb-1 2']))
-  expect(await site.tier.ask(lb, 'history')).toMatch(/scale\.command +done .* scale web 2 /)
+  expect(await site.tier.ask(lb, 'history', 'scale.command')).toMatch(
+    /scale\.command +done .* scale web 2 /,
+  )
   expect(readFileSync(site.path('variables'), 'utf8')).not.toContain('kkkk')
 })
 
@@ -140,11 +148,17 @@ test('one of two balancers calls; the other takes over when its command fails, o
 }, async () => {
   await using site = await openSite(1)
   const { tier } = site
+  site.remember(1, 1)
   const first = site.balancer(1, { min: 1, max: 4 })
   await until(() => site.calls().length > 0)
+  site.remember(2, 1)
   const second = site.balancer(2, { min: 2, max: 4 })
   await untilReady(second, ['web-1', 'web-2'])
   expect(new Set(site.calls())).toEqual(new Set(['lb-1 1', 'lb-1 2']))
+  await eventually(
+    () => tier.ask(first, 'members'),
+    members => /lb-2.*muster\.calls/.test(members),
+  )
 
   writeFileSync(site.path('broken-lb-1'), '')
   await change(tier, second, '"min": 2', '"min": 3')
@@ -172,6 +186,7 @@ test('a forged number stays within max, a drained server is not missing, and a c
 }, async () => {
   await using site = await openSite(1)
   const { tier } = site
+  site.remember(1, 1)
   const lb = site.balancer(1, { min: 1, max: 2, timeout: '5s' })
   await until(() => site.calls().length > 0)
   const forged = { role: 'balancer', 'muster.wanted': 'web:900' }
@@ -188,7 +203,9 @@ test('a forged number stays within max, a drained server is not missing, and a c
     warnings => /killed after 1 s.*the cloud is thinking/.test(warnings),
   )
   expect(await readyIn(lb)).toEqual(['web-1'])
-  expect(await tier.ask(lb, 'history')).toMatch(/killed after .* scale web 2 +the pool had 2/)
+  expect(await tier.ask(lb, 'history', 'scale.command')).toMatch(
+    /killed after .* scale web 2 +the pool had 2/,
+  )
 })
 
 test('with min 0, the last server goes and a request brings it back; muster scale reaches the command, up to max', {
@@ -196,6 +213,7 @@ test('with min 0, the last server goes and a request brings it back; muster scal
 }, async () => {
   await using site = await openSite(1)
   const { tier } = site
+  site.remember(1, 1)
   const lb = site.balancer(1, { min: 0, max: 2, down_after: '5s' })
   await until(() => site.calls().includes('lb-1 0'))
   await tier.exec('flock', site.path('1.lock'), 'true')

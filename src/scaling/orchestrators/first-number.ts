@@ -1,7 +1,7 @@
-/** Servers that find a balancer come together, within this time. */
+/** A balancer that has run before joins the members that it knows, within this time. */
 const QUIET_MS = 3_000
-/** A member that has lost its balancer looks for it every 30 s. */
-const SEARCH_MS_MAX = 35_000
+/** A new balancer must wait until the servers find it. Each one tries at least every 30 s. */
+const SEARCH_MS = 35_000
 
 /**
  * Finds out how many replicas a pool has when its balancer starts. No call is made before that, because a call
@@ -10,14 +10,13 @@ const SEARCH_MS_MAX = 35_000
 export class FirstNumber {
   readonly #endMsMax: number
   #number: number
-  /** Undefined while the balancer has no sign of the pool's past, and is alone. */
-  #endMs: number | undefined
+  #endMs: number
 
-  /** @param saved the number in force when the last agent ended */
-  constructor(saved: number | undefined, nowMs: number) {
+  /** @param saved the number in force when the last agent ended. @param startMs the start of this agent */
+  constructor(saved: number | undefined, startMs: number, nowMs: number) {
     this.#number = saved ?? 0
-    this.#endMsMax = nowMs + SEARCH_MS_MAX
-    this.#endMs = saved === undefined ? undefined : nowMs + QUIET_MS
+    this.#endMs = Math.max(nowMs + QUIET_MS, saved === undefined ? startMs + SEARCH_MS : 0)
+    this.#endMsMax = nowMs + SEARCH_MS
   }
 
   /** The highest number so far. */
@@ -26,12 +25,12 @@ export class FirstNumber {
   }
 
   isFound(nowMs: number): boolean {
-    return nowMs >= Math.min(this.#endMs ?? Infinity, this.#endMsMax)
+    return nowMs >= Math.min(this.#endMs, this.#endMsMax)
   }
 
-  observe(servers: number, hasJoined: boolean, nowMs: number): void {
-    if (servers > this.#number || (hasJoined && this.#endMs === undefined))
-      this.#endMs = nowMs + QUIET_MS
-    this.#number = Math.max(this.#number, servers)
+  observe(servers: number, nowMs: number): void {
+    if (servers <= this.#number) return
+    this.#number = servers
+    this.#endMs = Math.max(this.#endMs, nowMs + QUIET_MS)
   }
 }

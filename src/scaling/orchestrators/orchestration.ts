@@ -1,6 +1,12 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type Clock, formatAge, type Log, messageOf, type Scope, TickTimer } from '../../base/index.ts'
-import { balancerViewIn, callersOf, callerTags, type NodeTags } from '../../cluster/index.ts'
+import {
+  balancerViewIn,
+  callersOf,
+  callerTags,
+  namedServers,
+  type NodeTags,
+} from '../../cluster/index.ts'
 import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Warning } from '../../messages/index.ts'
@@ -47,6 +53,7 @@ const PASS_MS = 500
  */
 export class Orchestration {
   readonly #deps: OrchestrationDeps
+  readonly #startMs: number
   readonly #file: NumbersFile
   readonly #timer: TickTimer
   readonly #pools = new Map<string, Pool>()
@@ -58,6 +65,7 @@ export class Orchestration {
 
   private constructor(deps: OrchestrationDeps) {
     this.#deps = deps
+    this.#startMs = deps.clock.nowMs()
     this.#file = new NumbersFile(deps.path)
     this.#timer = new TickTimer(deps.clock, () => this.#pass())
   }
@@ -103,7 +111,9 @@ export class Orchestration {
   }
 
   #announce(): void {
-    const own = callerTags(new Map([...this.#pools].map(([name, { calls }]) => [name, calls.own])))
+    const nowMs = this.#deps.clock.nowMs()
+    const found = [...this.#pools.values()].filter(({ first }) => first.isFound(nowMs))
+    const own = callerTags(new Map(found.map(({ name, calls }) => [name, calls.own])))
     if (!isDeepStrictEqual(own, this.#announced)) this.#deps.tags.setScaleTags('orchestration', own)
     this.#announced = own
   }
@@ -116,7 +126,7 @@ export class Orchestration {
       const pool = this.#pools.get(name) ?? {
         name,
         scale,
-        first: new FirstNumber(this.#saved.get(name), nowMs),
+        first: new FirstNumber(this.#saved.get(name), this.#startMs, nowMs),
         calls: new PoolCalls(name, this.#deps.serf.local().name),
       }
       if (pool.scale.command !== scale.command || pool.scale.timeout !== scale.timeout)
@@ -137,7 +147,9 @@ export class Orchestration {
       const all = statuses.find(found => found.name === name)?.servers ?? []
       if (!first.isFound(nowMs)) {
         const living = all.filter(server => isPresent(server) || server.state === 'entering')
-        first.observe(living.length, others.length > 0, nowMs)
+        // On a busy balancer, HAProxy gets its servers long after they were announced.
+        const announced = namedServers(others).filter(server => server.pool === name)
+        first.observe(Math.max(living.length, announced.length), nowMs)
         // A number from `muster scale` says nothing about the traffic.
         if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
         continue

@@ -39,7 +39,7 @@ function site(names: string[], callSeconds = 0) {
 
 test('the orchestrator is called once for each number, and never for a surplus', () => {
   const pool = site(['a'])
-  expect(pool.run(1_000)).toEqual(['a 0s 2'])
+  expect(pool.run(1_000)).toEqual(['a 1s 2'])
   Object.assign(pool, { number: 1 })
   expect(pool.run(1_000)).toEqual(['a 1000s 1'])
 })
@@ -47,9 +47,9 @@ test('the orchestrator is called once for each number, and never for a surplus',
 test('slow machines get growing pauses, and a warning after five minutes', () => {
   const pool = site(['a'])
   pool.number = 5
-  expect(pool.run(290)).toEqual(['a 0s 5', 'a 30s 5', 'a 90s 5', 'a 210s 5'])
+  expect(pool.run(290)).toEqual(['a 1s 5', 'a 31s 5', 'a 91s 5', 'a 211s 5'])
   expect(pool.warning('a')).toBeUndefined()
-  expect(pool.run(800)).toEqual(['a 450s 5', 'a 750s 5', 'a 1050s 5'])
+  expect(pool.run(800)).toEqual(['a 451s 5', 'a 751s 5', 'a 1051s 5'])
   expect(pool.warning('a')).toMatchObject({ code: 'scale-servers-missing', servers: 2, replicas: 5 })
 })
 
@@ -72,14 +72,14 @@ test('one of two balancers calls, and the other takes over when it dies', () => 
   const pool = site(['b', 'a'])
   expect(pool.run(100)).toEqual(['a 1s 2'])
   pool.balancers.delete('a')
-  expect(pool.run(100)).toEqual(['b 100s 2'])
+  expect(pool.run(100)).toEqual(['b 101s 2'])
 })
 
 test('a balancer that comes waits for the call that is running', () => {
   const pool = site(['b'], 20)
   pool.run(5)
   pool.balancers.set('a', new PoolCalls('web', 'a'))
-  expect(pool.run(100)).toEqual(['a 22s 2'])
+  expect(pool.run(100)).toEqual(['a 23s 2'])
 })
 
 test('after two failed calls another balancer takes over, and keeps the work while its command works', () => {

@@ -62,7 +62,7 @@ export class PoolCalls {
       return false
     }
     this.#callerSinceMs ??= nowMs
-    if (view.others.length > 0 && nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
+    if (nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
     if (!this.#schedule.isDue(nowMs)) return false
     this.#schedule.began()
     this.#isCalling = true
