@@ -162,7 +162,7 @@ export class ScaleTier extends Tier {
   async #startAll(): Promise<void> {
     const { hosts, hostsBalance = false } = this.#config
     const all = numbersOf(this.#config)
-    await Promise.all(all.slice(-hosts).map(host => this.#engines?.start(host)))
+    await Promise.all(all.slice(-hosts).map(async host => await this.#engines?.start(host)))
     const cluster = { encrypt: this.#ringKey, join: all.map(host => this.gossip(host)) }
     for (const host of all) {
       const hasService = hostsBalance || host > 1
