@@ -310,7 +310,7 @@ test('plan and apply tell the truth about a new, a changed and a removed service
   expect(await tier.ask(idle, 'plan')).toContain('web: no replica runs here; the next one')
   expect(await tier.ask(idle, 'apply')).toContain('web: no replica runs on this host now')
   expect(await tier.ask(busy, 'apply')).toMatch(/the new instance starts first[^]*web: ready, and gets/)
-  expect(await pidsOn(busy)).not.toContain(before[0])
+  await until(async () => !(await pidsOn(busy)).includes(before[0] as number))
 
   edit(idle, () => ({ worker: { command: 'sleep 600', scale: 2 } }))
   const output = await tier.ask(idle, 'apply')
