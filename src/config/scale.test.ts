@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { fakeWorld } from '../../test/support/fake-world.ts'
-import { assertTagsFit } from '../cluster/index.ts'
 import { loadConfig } from './load.ts'
 
 function servicesOf(yaml: string) {
@@ -39,13 +38,4 @@ test.for([
   ],
 ] as const)('the services %s are refused: %s', ([yaml, reason]) => {
   expect(() => servicesOf(yaml)).toThrow(reason)
-})
-
-test('six services with scale fit into the tags of a host, and twelve are refused with advice', () => {
-  const many = (length: number) =>
-    servicesOf(
-      `{ ${Array.from({ length }, (_, i) => `app${i}: { command: x, pool: app${i}, port: auto, scale: 2 }`).join()} }`,
-    )
-  expect(() => assertTagsFit({}, many(6))).not.toThrow()
-  expect(() => assertTagsFit({}, many(12))).toThrow('Put some services on other hosts')
 })

@@ -16,7 +16,7 @@ import {
 import { HOST_REPLICAS_MAX } from '../placement/index.ts'
 import { type ServiceScale, serviceScale } from '../placement/schema.ts'
 import { containerKeys, pairs } from './container-schema.ts'
-import { isWritable } from './spec.ts'
+import { isWritable } from './volumes.ts'
 import { hasClosedQuotes } from './words.ts'
 
 export const SIGNALS = [

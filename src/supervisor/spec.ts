@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ProbeTarget } from '../base/index.ts'
 import type { ServiceSettings } from './schema.ts'
 import { HOST_REPLICAS_MAX } from '../placement/index.ts'
+import { isWritable } from './volumes.ts'
 
 /**
  * The part of Muster that a service belongs to: `configuration` for the services of `muster.yaml`, or
@@ -93,11 +94,6 @@ export function replicaNumber(service: string, name: string): number | undefined
 
 export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
   return name === first.name ? first : { ...first, name, replicaOf: first.name }
-}
-
-/** False if a volume has the option `ro`, alone or as in `:ro,z`. */
-export function isWritable(volume: string): boolean {
-  return volume.split(':')[2]?.split(',').includes('ro') !== true
 }
 
 /** True if two instances would need the same port of the host. */
