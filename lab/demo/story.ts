@@ -41,12 +41,11 @@ export async function tellStory(
   deps: { scope: Scope; clock: Clock; random: Random },
   signal: AbortSignal,
 ): Promise<number> {
-  const { scope, clock, random } = deps
   // The link comes first, and it has the port. So nothing is said about ports that are taken.
   const say = () => {}
   const tier = await emptyTier({ engine: 'muster', servers: HOSTS }, { ...deps, say })
   const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [tier.ip(1)], [], say)
-  const story = new Story(tier, new StoryRing(tier, dashboardPort, random), deps, signal)
+  const story = new Story(tier, new StoryRing(tier, dashboardPort, deps.random), deps, signal)
   const objections = await story.tell()
   for (const objection of objections) printMessage(`failed: ${objection}`)
   return objections.length === 0 ? EXIT.ok : EXIT.failed
