@@ -19,7 +19,12 @@ beforeEach(() => {
 })
 afterEach(() => all[Symbol.asyncDispose]())
 
-async function startNode(name: string, ownNames: string[], joins?: Serf, wallMs = systemClock.wallMs) {
+async function startNode(
+  name: string,
+  ownNames: string[],
+  joins?: Serf,
+  wallMs = () => systemClock.wallMs(),
+) {
   const scope = all.use(new Scope())
   const deps = { clock: { ...systemClock, wallMs }, random: systemRandom, log: silentLog }
   const serf = await startSerf(

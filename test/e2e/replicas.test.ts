@@ -119,7 +119,7 @@ describe('with scale', { tags: 'long' }, () => {
     edit(host, ({ services }) => Object.assign(services['web'] ?? {}, { scale: 3 }))
     await tier.ask(host, 'apply')
     await untilSpread(balancer, [host], [3])
-    const pids = (await replicasOn(host)).map(replica => replica.pid).sort()
+    const pids = (await replicasOn(host)).map(replica => replica.pid)
     expect(pids).toContain(pid)
 
     await tier.signal('web-2', 'KILL')

@@ -110,7 +110,9 @@ test('containers are announced beside services, as many as fit into the tags', (
 test('six services with scale fit into the tags of a host, and twelve are refused with advice', () => {
   const scale = { min: 2, max: 2, down_after: 1_000 }
   const many = (length: number) =>
-    Array.from({ length }, (_, i) => makeServiceSpec(`app${i}`, ['x'], { pool: `app${i}`, hasAutoPort: true, scale }))
+    Array.from({ length }, (_, i) =>
+      makeServiceSpec(`app${i}`, ['x'], { pool: `app${i}`, hasAutoPort: true, scale }),
+    )
   expect(() => assertTagsFit({}, many(6))).not.toThrow()
   expect(() => assertTagsFit({}, many(12))).toThrow('Put some services on other hosts')
 })
