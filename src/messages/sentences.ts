@@ -243,7 +243,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'scale-min': traffic => say`${needText(traffic)}, so the minimum holds`,
   'scale-max': traffic => say`${needText(traffic)}, which is above the maximum`,
   'scale-earlier-peak': ({ agoMs, fallsInMs, ...traffic }) =>
-    say`${needText(traffic)}. More were needed ${age(agoMs)} ago; the number falls in ${age(fallsInMs)}`,
+    say`${needText(traffic)}. More were needed ${age(agoMs)} ago; the number falls ${fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
   'scale-failing': 'Most requests fail, so the number does not fall',
   'scale-deploy': 'A deploy runs, so the number does not fall',
   'scale-no-help': 'More replicas have not answered more requests, so the number rises no further',

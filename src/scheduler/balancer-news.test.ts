@@ -29,6 +29,11 @@ describe('the losses of a balancer', () => {
     expect(lossesOf({ 'a:1': 'held-out', 'b:1': 'down', 'b:2': 'ready' })).toEqual([])
   })
 
+  test('a host is not lost because its first server is just being put into HAProxy', () => {
+    const server = { name: 'a:1', port: 1, state: 'down', reason: { code: 'announced', also: { code: 'not-placed' } } }
+    expect(lossesIn([{ name: 'web', servers: [server] }], scaled)).toEqual([])
+  })
+
   test('a host without scale is never named', () => {
     expect(lossesOf({ 'c:1': 'down', 'b:1': 'ready' })).toEqual([])
   })

@@ -11,7 +11,7 @@ interface Server {
   readonly name: string
   readonly port: number
   readonly state: string
-  readonly reason?: { readonly code: string }
+  readonly reason?: { readonly code: string; readonly also?: { readonly code: string } }
 }
 
 interface NewsDeps {
@@ -69,7 +69,7 @@ export function lossesIn(
   const hosts = [...groupBy(servers, ({ host }) => host)]
     .filter(
       ([, own]) =>
-        own.some(({ state }) => state === 'down') && own.every(({ state }) => state !== 'ready'),
+        own.some(isDown) && own.every(({ state }) => state !== 'ready'),
     )
     .map(([host]) => host)
   const single = servers.filter(server => isFailing(server) && server.isMostlyUp)
@@ -77,6 +77,11 @@ export function lossesIn(
 }
 
 /** A server that fails its checks again and again is held out for minutes. */
-function isFailing({ state, reason }: Server): boolean {
-  return state === 'down' || reason?.code === 'held-out'
+function isFailing(server: Server): boolean {
+  return isDown(server) || server.reason?.code === 'held-out'
+}
+
+/** A new server is also `down`, until HAProxy has got it. */
+function isDown({ state, reason }: Server): boolean {
+  return state === 'down' && reason?.also?.code !== 'not-placed' && reason?.also?.code !== 'maintenance'
 }

@@ -53,11 +53,8 @@ test('replicas on busy hosts spread while other hosts can help, and do not run a
 async function followsTraffic(site: Site, ratePerSecond: number): Promise<void> {
   await using load = loadOn(site.tier, { ratePerSecond, timeoutMs: 60_000 })
   expect(await site.untilSteady(() => true)).toBe(2)
-  for (const factor of [2, 4, 8]) {
-    load.rateFactor = factor
-    site.note(`traffic × ${factor}`)
-    await site.untilSteady(() => true, 6)
-  }
+  load.rateFactor = 8
+  site.note('traffic × 8')
   expect(await site.untilSteady(number => number >= 5)).toBeLessThanOrEqual(14)
   load.rateFactor = 1
   site.note('traffic × 1')

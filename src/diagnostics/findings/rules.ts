@@ -72,9 +72,9 @@ function hasErrors(c: Case): boolean {
 function isChangedByHand({ server }: Case): boolean {
   const stateInHaproxy = haproxyState(server)
   if (server?.state === 'maint' || server?.state === 'entering') return false // Muster did it
-  // A new server is in maintenance for a moment, until Muster switches it on.
-  if (server?.state === 'down' && server.drift === undefined) return false
-  return stateInHaproxy === 'maint' || (stateInHaproxy === 'drain' && server?.state !== 'drain')
+  // A new server is in maintenance or drained for a moment, until Muster's next command switches it on.
+  if (server?.drift === undefined) return false
+  return stateInHaproxy === 'maint' || (stateInHaproxy === 'drain' && server.state !== 'drain')
 }
 
 function lacksBalancer({ facts, member, service, server }: Case): boolean {
