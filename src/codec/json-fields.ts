@@ -125,7 +125,10 @@ export function oneOf<T extends string>(values: readonly T[]): JsonField<T> {
 export function count(unit = 1): JsonField<number> {
   return {
     write: value => Math.floor(value / unit),
-    read: json => (typeof json === 'number' && json >= 0 && json <= COUNT_MAX ? json * unit : INVALID),
+    read: json =>
+      typeof json === 'number' && Number.isInteger(json) && json >= 0 && json <= COUNT_MAX
+        ? json * unit
+        : INVALID,
   }
 }
 

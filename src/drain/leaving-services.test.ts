@@ -5,6 +5,7 @@ import type { ServiceStatus } from '../supervisor/index.ts'
 import { LeavingServices } from './leaving-services.ts'
 
 const SERVICE = {
+  spec: {},
   name: 'web',
   instance: { id: '1' },
   endpoint: { pool: 'web', port: 3000 },

@@ -140,12 +140,8 @@ export class LeavingServices implements Drainer {
       tags.withdraw(name, instance.id)
       if (signal.aborted || balancersIn(serf).length === 0) return
       const outMs = isCut ? LAST_OUT_MS : OUT_MS
-      course.unfinished = await this.#waitUntilUnused(
-        service,
-        { ...address, phase: 'out' },
-        outMs,
-        signal,
-      )
+      const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
+      course.unfinished = open ?? last?.open ?? 0
       // If gossip has ended meanwhile, the instance is killed after `stop.timeout`.
       if (isCut) this.#closeRequests(place, instance.id).catch(() => undefined)
     } catch (failure) {
@@ -245,13 +241,13 @@ export class LeavingServices implements Drainer {
     }
   }
 
-  /** @returns the number of requests that are still open */
+  /** @returns the number of requests that are still open. Undefined if only silent balancers may have some */
   async #waitUntilUnused(
     { name, spec }: ServiceStatus,
     request: ServiceDrainRequest,
     waitMs: number,
     signal: AbortSignal,
-  ): Promise<number> {
+  ): Promise<number | undefined> {
     const { serf, peers, clock, drainsEndAtMs } = this.#deps
     const { phase } = request
     const queryBalancers = async () => {
@@ -275,7 +271,7 @@ export class LeavingServices implements Drainer {
       },
     })
     this.#logResult(name, phase, use)
-    return openIn(use)
+    return use.silent.length > 0 && use.usedBy.size === 0 ? undefined : openIn(use)
   }
 
   #logProgress(service: string, use: OpenRequests, remainingMs: number): void {

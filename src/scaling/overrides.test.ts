@@ -71,14 +71,19 @@ test('a host that was away does not bring back its old number, although its cloc
 })
 
 test('forged stamps do not block a later command', async () => {
-  const stopped = () => 1_800_000_000_000
+  let wallMs = 1_800_000_000_000
+  const stopped = () => wallMs
   const a = await startNode('a', ['web', 'api'], undefined, stopped)
   const b = await startNode('b', ['web', 'api'], a.serf, stopped)
   const forger = await startNode('forger', [], a.serf, stopped)
   const atLimit = { name: 'web', number: 1, stamp: (stopped() + 36_500 * DAY_MS) / 1_000 }
-  await forger.serf.setTags(overrideTags([atLimit, { name: 'api', number: 1, stamp: 36 ** 10 - 1 }]))
+  const beyond = { ...atLimit, number: 0, stamp: atLimit.stamp + 999 }
+  await forger.serf.setTags(
+    overrideTags([atLimit, beyond, { name: 'api', number: 1, stamp: 36 ** 10 - 1 }]),
+  )
   await until(() => a.overrides.get('web') === 1 && b.overrides.get('web') === 1)
 
+  wallMs += 1_000
   await a.overrides.set('web', 5)
   await a.overrides.set('api', 6)
 

@@ -10,8 +10,6 @@ import { OverridesFile } from './drivers/overrides-file.ts'
  * so there is always a higher stamp. 100 years, because a host without a clock starts in 1970.
  */
 const AHEAD_SECONDS_MAX = 100 * 365 * 86_400
-/** A stamp also counts if it follows the known one this closely. So a command beats a stamp at the limit. */
-const STEP_MAX = 1_000
 
 interface OverridesDeps {
   readonly clock: Clock
@@ -109,7 +107,7 @@ export class Overrides {
     const stampMax = this.#nowSeconds() + AHEAD_SECONDS_MAX
     for (const record of heard) {
       const known = newest.get(record.name)
-      const isForged = record.stamp > Math.max(stampMax, (known?.stamp ?? 0) + STEP_MAX)
+      const isForged = record.stamp > stampMax
       if (!isForged && (known === undefined || isNewer(record, known))) newest.set(record.name, record)
     }
     return newest

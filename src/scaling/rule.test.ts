@@ -181,6 +181,23 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
   })
 })
 
+test('a visitor gets no more than one step with a short burst, and cannot keep it with a trickle of errors', () => {
+  const rule = new ScalingRule()
+  const settings = { min: 2, max: 50, downAfterMs: 10_000, concurrency: 4 }
+  const run = (seconds: number, second: Partial<Second>) =>
+    Array.from(
+      { length: seconds },
+      () =>
+        rule.step(
+          { arrived: 0, good: 0, failed: 0, inFlight: 0, ready: 2, cpu: undefined, ...second },
+          settings,
+        ).wanted,
+    )
+  run(25, { arrived: 1, good: 1, inFlight: 4 }) // uploads that never end make each request look expensive
+  expect(highest(run(2, { arrived: 150, good: 1, inFlight: 300 }))).toBe(8)
+  expect(run(60, { arrived: 0.3, failed: 0.3 }).at(-1)).toBe(2)
+})
+
 test('a queue that is stuck on old replicas does not make the idle ones look full', () => {
   const site = settled('workers')
   site.more = { inFlight: 300, excess: 284 }

@@ -62,6 +62,8 @@ const TRIAL = { growthMax: 2, gainMin: 1.5 }
 /** New replicas take a moment to fill, and to be measured. That is not the end of an overload. */
 const RECOVERY_SECONDS = 15
 const WAIT_SECONDS = 10
+/** The number rises at most so far before new replicas serve. A burst of two seconds must not order `max` machines. */
+const RISE = { timesMax: 4, always: 8 }
 
 /** `busy` is in replicas. `idle` is 1 if the processors are known to have time to spare, else 0. */
 type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'busy' | 'idle', number>
@@ -113,18 +115,25 @@ export class ScalingRule {
     else if (isStrained) this.#continueTrial(mean, this.#countedOn(second))
 
     const need = this.#needOf(mean, second, settings, isFull)
+    const reachable = Math.min(
+      need,
+      Math.max(RISE.always, RISE.timesMax * this.#countedOn(second), this.#wanted),
+    )
+    const isOutage = isFailing && this.#wouldNeedHalf(mean)
     const inUse = second.arrived + second.inFlight + (second.tunnels ?? 0) > 0 ? 1 : 0
-    if (!isFailing && !isDeploying) this.#peaks.age(settings.downAfterMs)
+    if (!isOutage && !isDeploying) this.#peaks.age(settings.downAfterMs)
     // In a deploy, only an overload raises the number.
-    const rise = isDeploying && !isFull ? 0 : Math.ceil(need)
-    this.#peaks.add(Math.max(inUse, Math.min(settings.max, Math.ceil(need * FALL_MARGIN - ROUNDING))))
+    const rise = isDeploying && !isFull ? 0 : Math.ceil(reachable)
+    this.#peaks.add(
+      Math.max(inUse, Math.min(settings.max, Math.ceil(reachable * FALL_MARGIN - ROUNDING))),
+    )
     const kept = Math.min(this.#wanted, this.#peaks.highest())
     const { min, max } = settings
     this.#wanted = Math.min(max, Math.max(min, inUse, rise, kept))
 
     this.#waitSeconds = this.#doRequestsWait(mean, second, settings) ? this.#waitSeconds + 1 : 0
     const troubles = this.#troubles(second, settings, isFull)
-    const held = isDeploying ? 'deploy' : isFailing ? 'failing' : undefined
+    const held = isDeploying ? 'deploy' : isOutage ? 'failing' : undefined
     const reason = this.#reason(Math.max(need, inUse), settings, held, troubles)
     const figures = { need, ready: second.ready, requestsPerSecond: mean.arrived }
     return { min, max, wanted: this.#wanted, ...figures, reason, troubles }
@@ -133,6 +142,12 @@ export class ScalingRule {
   /** Hosts can run too many replicas for a moment. The number must not build on those. */
   #countedOn({ ready }: Second): number {
     return Math.max(1, Math.min(ready, this.#wanted))
+  }
+
+  /** True if the requests would need half of the replicas, if they succeeded. A trickle of errors holds no peak. */
+  #wouldNeedHalf({ arrived }: Sample): boolean {
+    const { busy, good } = this.#cost
+    return good === 0 || (2 * SPARE * arrived * busy) / Math.max(1, good) >= this.#wanted
   }
 
   #wasFull(): boolean {
@@ -224,7 +239,7 @@ export class ScalingRule {
     if (held !== undefined) return { code: held }
     if (troubles.includes('no-help')) return { code: 'no-help' }
     if (need > max) return { code: 'max' }
-    if (this.#wanted === Math.ceil(need)) return { code: 'traffic' }
+    if (this.#wanted <= Math.ceil(need)) return { code: 'traffic' }
     if (this.#wanted === min) return { code: 'min' }
     if (this.#wanted <= Math.ceil(need * FALL_MARGIN)) return { code: 'traffic' }
     const agoMs = this.#peaks.ageMsOf(this.#wanted)

@@ -30,7 +30,12 @@ describe('the losses of a balancer', () => {
   })
 
   test('a host is not lost because its first server is just being put into HAProxy', () => {
-    const server = { name: 'a:1', port: 1, state: 'down', reason: { code: 'announced', also: { code: 'not-placed' } } }
+    const server = {
+      name: 'a:1',
+      port: 1,
+      state: 'down',
+      reason: { code: 'announced', also: { code: 'not-placed' } },
+    }
     expect(lossesIn([{ name: 'web', servers: [server] }], scaled)).toEqual([])
   })
 

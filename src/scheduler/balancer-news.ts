@@ -67,10 +67,7 @@ export function lossesIn(
       .filter(({ host }) => scaledPools.get(host)?.includes(pool.name) === true)
   })
   const hosts = [...groupBy(servers, ({ host }) => host)]
-    .filter(
-      ([, own]) =>
-        own.some(isDown) && own.every(({ state }) => state !== 'ready'),
-    )
+    .filter(([, own]) => own.some(isDown) && own.every(({ state }) => state !== 'ready'))
     .map(([host]) => host)
   const single = servers.filter(server => isFailing(server) && server.isMostlyUp)
   return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]

@@ -8,6 +8,8 @@ import type { ServiceStatus } from '../supervisor/index.ts'
 export type KnownDrain = Pick<DrainRecord, 'server' | 'pool' | 'forced'>
 
 const RETRY_MS = 1_000
+/** If the ring has had no balancer for this long, nobody could undo a drain, so it ends. */
+const NO_BALANCER_MS = 60_000
 
 interface DrainsDeps {
   readonly clock: Clock
@@ -23,15 +25,17 @@ export class KnownDrains {
   /** The balancers and their versions when `drains` was read. */
   #versions = ''
   #nextAskMs = 0
+  #noBalancerSinceMs: number | undefined
 
   constructor(saved: readonly KnownDrain[], deps: DrainsDeps) {
     this.drains = saved
     this.#deps = deps
   }
 
-  /** Asks the balancers if their tags have changed. Without a balancer, the copy stays. */
+  /** Asks the balancers if their tags have changed. While they have failed, the copy stays. */
   update(): void {
     const { clock, serf } = this.#deps
+    this.#forgetWithoutBalancer()
     const balancers = serf
       .members()
       .filter(({ status, tags }) => status === 'alive' && isBalancer(tags))
@@ -59,6 +63,15 @@ export class KnownDrains {
     return this.drains.some(
       ({ server, pool }) => names.includes(server) && (pool ?? endpoint.pool) === endpoint.pool,
     )
+  }
+
+  #forgetWithoutBalancer(): void {
+    const { clock, serf } = this.#deps
+    const hasBalancer = serf.members().some(({ status, tags }) => status !== 'left' && isBalancer(tags))
+    this.#noBalancerSinceMs = hasBalancer ? undefined : (this.#noBalancerSinceMs ?? clock.nowMs())
+    if (clock.nowMs() - (this.#noBalancerSinceMs ?? clock.nowMs()) < NO_BALANCER_MS) return
+    this.drains = []
+    this.#versions = ''
   }
 
   async #ask(versions: string, balancers: number): Promise<void> {

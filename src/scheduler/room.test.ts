@@ -15,6 +15,7 @@ describe('the room of a host', () => {
     freeBytes: 8 * GIB,
     totalBytes: 8 * GIB,
     replicaBytes: GIB,
+    isFirst: false,
   }
 
   test('a host takes as many replicas as its memory holds beside a reserve', () => {
@@ -23,6 +24,12 @@ describe('the room of a host', () => {
       room: 0,
       obstacle: 'no-memory',
     })
+  })
+
+  test('a measurement that is too high does not keep a service down for good', () => {
+    expect(roomFor(web(), { ...facts, replicas: 0, replicaBytes: 99 * GIB, isFirst: true }).room).toBe(
+      1,
+    )
   })
 
   test('a container needs its memory limit, although it uses less', () => {

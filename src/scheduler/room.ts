@@ -18,8 +18,10 @@ export interface Problem {
 }
 
 const MIB = 2 ** 20
-/** The memory of a replica that nobody has measured yet. A small web application needs about this much. */
-const UNKNOWN_BYTES = 64 * MIB
+/** The memory of a replica that nobody has measured yet. The first one is measured 2 s after its start. */
+const UNKNOWN_BYTES = 256 * MIB
+/** If no replica runs anywhere, one is tried with this much, because an old measurement can be wrong. */
+const FIRST_BYTES = 64 * MIB
 /** This much stays free for the system and for replicas that grow. */
 const RESERVE_SHARE = 0.05
 const RESERVE_BYTES_MAX = 512 * MIB
@@ -35,6 +37,8 @@ export interface RoomFacts {
   readonly freeBytes: number
   readonly totalBytes: number
   readonly replicaBytes: number
+  /** True if no host has a replica. */
+  readonly isFirst: boolean
 }
 
 /** Returns how many more replicas this host can start, and why none. */
@@ -46,7 +50,9 @@ export function roomFor(
   const max = hasFixedPort(template) ? 1 : (template.scale?.max_per_host ?? HOST_REPLICAS_MAX)
   const places = Math.min(max, template.pool === undefined ? max : listedMax) - replicas
   const reserveBytes = Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_SHARE)
-  const fitting = Math.floor((freeBytes - reserveBytes) / replicaBytes)
+  const mayTry =
+    facts.isFirst && template.mem_limit === undefined && freeBytes - reserveBytes >= FIRST_BYTES
+  const fitting = Math.max(Number(mayTry), Math.floor((freeBytes - reserveBytes) / replicaBytes))
   if (places <= 0) return { room: 0, obstacle: 'full' }
   if (hasImage !== true) return { room: 0, obstacle: hasImage === false ? 'no-image' : undefined }
   if (fitting <= 0) return { room: 0, obstacle: 'no-memory' }

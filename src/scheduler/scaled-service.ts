@@ -50,7 +50,7 @@ export class ScaledService {
   isRemoved = false
   /** The memory of the largest replica at the last measurement. */
   #measuredBytes: number | undefined
-  /** The same on other hosts. */
+  /** The same on other hosts that serve now. Set only while this host has no replica to measure. */
   #heardBytes: number | undefined
   readonly deploys: DeployNumbers
   readonly #deps: ServiceDeps
@@ -86,7 +86,7 @@ export class ScaledService {
   }
 
   get #replicaBytes(): number {
-    return replicaBytesOf(this.template, this.#measuredBytes ?? this.#heardBytes)
+    return replicaBytesOf(this.template, this.#heardBytes ?? this.#measuredBytes)
   }
 
   configure(template: Template): void {
@@ -121,9 +121,11 @@ export class ScaledService {
       peers.flatMap(({ shares }) => shares.get(name) ?? []),
       clock.wallMs(),
     )
-    this.#heardBytes =
-      MIB * Math.max(0, ...peers.map(({ shares }) => shares.get(name)?.megabytes ?? 0)) || undefined
     const instances = this.instances()
+    const serving = aliveShares(peers, name).filter(share => share.serving > 0)
+    const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
+    const heardBytes = MIB * Math.max(0, ...serving.map(share => share.megabytes))
+    this.#heardBytes = isMeasuring || heardBytes === 0 ? undefined : heardBytes
     const isRejected = (status: ServiceStatus) => status.state === 'ready' && tags.isDraining(status)
     // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
     const counted = instances.filter(
@@ -142,6 +144,7 @@ export class ScaledService {
       freeBytes,
       totalBytes,
       replicaBytes: this.#replicaBytes,
+      isFirst: instances.length + serving.length === 0,
     })
     return {
       name,
@@ -168,9 +171,7 @@ export class ScaledService {
 
   /** A new replica could have the version that a deploy has rejected. It is better only than none. */
   #rejectionAmong(peers: readonly Peer[], own: readonly Replica[]): 'bad-version' | undefined {
-    const others = peers.flatMap(({ status, shares }) =>
-      status === 'alive' ? (shares.get(this.name) ?? []) : [],
-    )
+    const others = aliveShares(peers, this.name)
     const isRejected = others.some(({ obstacle, isOutdated }) => obstacle === 'rejected' && !isOutdated)
     const isServed = sumOf(others, 'serving') > 0 || own.some(({ state }) => state === 'serving')
     return isRejected && isServed ? 'bad-version' : undefined
@@ -199,10 +200,11 @@ export class ScaledService {
 
 /** Returns the shares of the other alive hosts that can keep or take replicas of a service. */
 export function stayingShares(peers: readonly Peer[], service: string): Share[] {
-  const shares = peers.flatMap(({ status, shares }) =>
-    status === 'alive' ? (shares.get(service) ?? []) : [],
-  )
-  return shares.filter(({ isEmptied }) => !isEmptied)
+  return aliveShares(peers, service).filter(({ isEmptied }) => !isEmptied)
+}
+
+function aliveShares(peers: readonly Peer[], service: string): Share[] {
+  return peers.flatMap(({ status, shares }) => (status === 'alive' ? (shares.get(service) ?? []) : []))
 }
 
 /** True while this host has replicas that others will replace. False if none is left, or they have no other place. */

@@ -57,7 +57,11 @@ async function standUp(tier: Tier) {
   const keys = { ...cluster, balancer_key: BALANCER_KEY.toString('base64') }
   const lb = tier.balancer(keys, { api: { listen: ip } }, PATIENT_CHECK, { frontends: { http } })
   const { web: plain } = tier.services(server, 2) as { web: object }
-  const services = { web: { ...plain, release: 'echo migrated' }, worker: { command: 'sleep 1000' } }
+  const services = {
+    web: { ...plain, release: 'echo migrated' },
+    worker: { command: 'sleep 1000' },
+    jobs: { command: 'sleep 1000', scale: 1 },
+  }
   const web = tier.muster(server, 2, { cluster: { ...cluster, join: [tier.gossip(1)] }, services })
   await untilReady(lb, [server])
   await get(tier.site)
@@ -99,13 +103,19 @@ async function configure(lb: string): Promise<void> {
 }
 
 async function drain(lb: string): Promise<void> {
-  await expect(ask(lb, 'POST /v1/drain', { server })).rejects.toThrow('must keep')
+  await expect(ask(lb, 'POST /v1/drain', { server })).rejects.toThrow(/must keep|no other place/)
   await ask(lb, 'POST /v1/drain', { server, force: true, reason: 'new disk', wait: 1_000 })
   await ask(lb, 'GET /v1/drains')
   await ask(lb, 'GET /v1/report')
   await ask(lb, 'GET /v1/why', { what: server })
   await ask(lb, 'DELETE /v1/drain', { server })
   await ask(lb, 'POST /v1/leave-check', { force: true, reason: 'new disk' })
+}
+
+async function scale(lb: string): Promise<void> {
+  await ask(lb, 'POST /v1/scale', { service: 'jobs', number: 2 })
+  await ask(lb, 'GET /v1/scale')
+  await ask(lb, 'DELETE /v1/scale', { service: 'jobs' })
 }
 
 async function useKeys(lb: string, ip: string): Promise<void> {
@@ -150,6 +160,7 @@ test('real agents answer each request with the fields of its schema, and with no
   // The changes come first, so that the later answers have something to tell.
   await deploy(web, lb)
   await configure(lb)
+  await scale(lb)
   await drain(lb)
   await useKeys(lb, tier.ip(1))
   await read(lb)

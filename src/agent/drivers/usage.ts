@@ -44,13 +44,14 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
   return processes
 }
 
-/** Workers usually map the same program and libraries, so these count once. */
+/** Workers usually map the same program and libraries, so these count once. So does what they share since their fork. */
 export function memoryBytesOf(pids: readonly number[]): number {
   let [ownKb, sharedKb] = [0, 0]
   for (const pid of pids) {
     const status = readText(`/proc/${pid}/status`)
     const anonymousKb = numberIn(status, 'RssAnon:') ?? 0
-    ownKb += anonymousKb
+    const rollup = pids.length > 1 ? readText(`/proc/${pid}/smaps_rollup`) : '' // slow for large processes
+    ownKb += numberIn(rollup, 'Pss_Anon:') ?? anonymousKb
     sharedKb = Math.max(sharedKb, (numberIn(status, 'VmRSS:') ?? 0) - anonymousKb)
   }
   return (ownKb + sharedKb) * 1024

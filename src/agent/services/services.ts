@@ -111,6 +111,8 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
 
 /** The maximum time that a service waits for its turn to stop. It is less than systemd's limit. */
 const TURN_MS = 60_000
+/** A deploy repeats its request if the answer was lost. That must not restart the service again. */
+const REPEAT_MS = 60_000
 
 /** Returns how long a stopping agent waits for other servers. Half of the time for drains is kept for open requests. */
 export function turnMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
@@ -121,6 +123,8 @@ export function turnMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
 export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
+  /** The last restart of each service that a deploy has asked for. */
+  readonly #lastDeploys = new Map<string, { readonly deploy: number; readonly atMs: number }>()
   readonly #scaledRestarts: ScaledRestarts
   /** Defined as soon as the agent begins to stop. */
   #drainsEndAtMs: number | undefined
@@ -222,7 +226,9 @@ export class HostServices {
    */
   restart(service: string, user = 'operator', deploy?: number): void {
     const names = this.#namesOf(service)
-    const { supervisor, journal } = this.#deps
+    const { supervisor, journal, clock } = this.#deps
+    const last = this.#lastDeploys.get(service)
+    if (deploy !== undefined && last?.deploy === deploy && clock.nowMs() < last.atMs + REPEAT_MS) return
     const wanted = supervisor.wanted('configuration')
     const isChosen = ({ name }: ServiceSpec) => name === service || names.includes(name)
     const first = wanted.find(isChosen)
@@ -235,6 +241,7 @@ export class HostServices {
     for (const name of names) supervisor.restart(name) // they are replaced one after the other
     const template = this.#templateOf(service)
     if (template !== undefined) this.#scaledRestarts.restart(template, deploy)
+    if (deploy !== undefined) this.#lastDeploys.set(service, { deploy, atMs: clock.nowMs() })
   }
 
   /** True if a restart leaves the ring with one replica less for a moment. */

@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
@@ -35,6 +35,11 @@ async function hang(signal?: AbortSignal) {
 test('the command gets the number and the pool as variables', async () => {
   await call(`echo '--scale' "$SCALE_POOL=$SCALE_REPLICAS" >out`)
   expect(textOf('out')).toBe('--scale web=3\n')
+})
+
+test('no other user can open the lock, and so block all calls', async () => {
+  await call('true')
+  expect(statSync(lock()).mode & 0o777).toBe(0o600)
 })
 
 test('a command that fails is reported with its last line, without secrets', async () => {

@@ -9,7 +9,9 @@ import type { Orchestrator } from './orchestrator.ts'
  */
 export function commandOrchestrator(command: string, pool: string, lockPath: string): Orchestrator {
   // With --close, a program that the command leaves in the background does not keep the lock.
-  const script = `exec flock --close ${quoted(lockPath)} /bin/sh -c ${quoted(command)}`
+  // Whoever can open the file can hold the lock, so only the agent's user may.
+  const lock = quoted(lockPath)
+  const script = `(umask 077 && : >>${lock}) && exec flock --close ${lock} /bin/sh -c ${quoted(command)}`
   return {
     async scaleTo(replicas, signal) {
       const env = { SCALE_POOL: pool, SCALE_REPLICAS: String(replicas) }
