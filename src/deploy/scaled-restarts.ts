@@ -62,7 +62,9 @@ export class ScaledRestarts {
     if (problem !== undefined) return report('failed', { code: 'rollout-pull-failed', problem })
     if (state === 'pulling') return report('running', { code: 'rollout-pulling' })
     const own = scheduler.shareOf(service)
-    const instances = supervisor.replicasOf(service)
+    const instances = supervisor
+      .replicasOf(service)
+      .filter(({ patience }) => patience?.aborted !== false)
     const isSettled = instances.every(status => status.state === 'ready' && !status.difference)
     if (own?.isOutdated === true && state === 'done' && isSettled)
       return report('done', { code: 'rollout-outdated', service })

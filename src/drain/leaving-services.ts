@@ -1,7 +1,12 @@
 import { type Clock, formatCount, type Log, messageOf, sleep, sumOf } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
-import type { Drainer, ServiceStatus, Supervisor } from '../supervisor/index.ts'
+import {
+  type Drainer,
+  PATIENT_DRAIN_MS,
+  type ServiceStatus,
+  type Supervisor,
+} from '../supervisor/index.ts'
 import { balancersIn, type NodeTags, type PeerQueries } from '../cluster/index.ts'
 import { toSentence, type Warning } from '../messages/index.ts'
 import { drainLastServer } from './last-server.ts'
@@ -136,7 +141,11 @@ export class LeavingServices implements Drainer {
       const drainMs = isCut
         ? 0
         : Math.min(untilMs - clock.nowMs(), last?.patienceMs ?? Number.POSITIVE_INFINITY)
-      await this.#waitUntilUnused(service, { ...address, phase: 'drain' }, drainMs, signal)
+      const request = { ...address, phase: 'drain' } as const
+      // New requests wait while the last server drains, so that is always urgent.
+      if (service.patience !== undefined && last === undefined)
+        await this.#waitPatiently(service, request, drainMs, service.patience, signal)
+      else await this.#waitUntilUnused(service, request, drainMs, signal)
       tags.withdraw(name, instance.id)
       if (signal.aborted || balancersIn(serf).length === 0) return
       const outMs = isCut ? LAST_OUT_MS : OUT_MS
@@ -241,6 +250,28 @@ export class LeavingServices implements Drainer {
     }
   }
 
+  /** Waits for `drainMs`, and then on until `patience` aborts. */
+  async #waitPatiently(
+    service: ServiceStatus,
+    request: ServiceDrainRequest,
+    drainMs: number,
+    patience: AbortSignal,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const over = new AbortController()
+    const timer = this.#deps.clock.after(drainMs, () => {
+      if (patience.aborted) over.abort()
+      else patience.addEventListener('abort', () => over.abort(), { once: true })
+    })
+    const waitMs = Math.max(drainMs, PATIENT_DRAIN_MS)
+    await this.#waitUntilUnused(
+      service,
+      request,
+      waitMs,
+      AbortSignal.any([signal, over.signal]),
+    ).finally(() => timer.cancel())
+  }
+
   /** @returns the number of requests that are still open. Undefined if only silent balancers may have some */
   async #waitUntilUnused(
     { name, spec }: ServiceStatus,
@@ -266,7 +297,7 @@ export class LeavingServices implements Drainer {
         const course = this.courses.get(name)
         if (course) course.waitsFor = { open: openIn(progress), remainingMs, isLast: false }
         if (clock.nowMs() < nextLogMs || progress.usedBy.size === 0 || remainingMs <= 0) return
-        nextLogMs = clock.nowMs() + LOG_INTERVAL_MS
+        nextLogMs = clock.nowMs() + Math.max(LOG_INTERVAL_MS, (clock.nowMs() - (untilMs - waitMs)) / 2)
         this.#logProgress(name, progress, remainingMs)
       },
     })

@@ -16,6 +16,8 @@ import {
  * gossip, which can spread only about ten new ones a second (docs/decisions/0004).
  */
 const PAUSE_MS_MAX = 1_000
+/** Many replicas can drain for an hour. So in a long drain, the pause is up to a thirtieth of its age, and at most 10 s. */
+const LONG_PAUSE = { share: 1 / 30, msMax: 10_000 }
 /**
  * In phase `out`, this many queries in a row must find no requests. One is not enough, because
  * HAProxy counts a request only after connecting to the server.
@@ -59,6 +61,7 @@ export async function waitUntilUnused(
   const noAnswerSinceMs = new Map<string, number>()
   let pauseMs = QUERY_MS
   let queriesWithoutUse = 0
+  const firstMs = clock.nowMs()
   for (;;) {
     const startedMs = clock.nowMs()
     const { balancers, answers } = await queryBalancers()
@@ -86,7 +89,9 @@ export async function waitUntilUnused(
     // If the time is up or `signal` aborts, the pause ends early, and one more query is sent.
     const nextMs = Math.max(startedMs + QUERY_MS, Math.min(startedMs + pauseMs, untilMs))
     await sleep(clock, Math.max(0, nextMs - clock.nowMs()), signal).catch(() => undefined)
-    pauseMs = Math.min(PAUSE_MS_MAX, pauseMs * 2)
+    const longMs =
+      use.usedBy.size === 0 ? 0 : Math.min(LONG_PAUSE.msMax, (nowMs - firstMs) * LONG_PAUSE.share)
+    pauseMs = Math.min(Math.max(PAUSE_MS_MAX, longMs), pauseMs * 2)
   }
 }
 

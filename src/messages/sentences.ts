@@ -236,7 +236,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'scale-by-hand': ({ name }) => say`Set by hand, until: muster scale ${name} --auto`,
   'scale-fixed': 'The number is fixed',
   'scale-woken': 'A request waits for the first replica',
-  'scale-asleep': 'Nobody has come; the next request starts one',
+  'scale-asleep': 'No request has come lately; the next one starts a replica',
   'scale-unwatched': 'No balancer counts its requests, so the number stays',
   'scale-wanted': ({ balancers }) => say`The number follows the traffic on ${balancers}`,
   'scale-traffic': needText,

@@ -255,6 +255,7 @@ export class Scheduler {
       ]),
     )
     announce(tags, [...this.#shares])
+    this.#makeRoomIfNeeded()
     this.#allowRemovingIfSafe()
     this.#save()
     this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()
@@ -343,7 +344,10 @@ export class Scheduler {
     const { service, cause } = effect
     const replica = effect.kind === 'start' ? supervisor.addReplica(service) : effect.replica
     if (replica === undefined) return false
-    if (effect.kind === 'stop') supervisor.removeReplica(replica)
+    if (effect.kind === 'stop')
+      supervisor.removeReplica(replica, {
+        isUrgent: cause.code === 'starts-fail' || cause.code === 'host-outdated',
+      })
     const why = {
       code: effect.kind === 'start' ? 'replica-starts' : 'replica-stops',
       replica,
@@ -394,6 +398,15 @@ export class Scheduler {
   #isHandingOver(service: string): boolean {
     const own = this.#shares.get(service)
     return own !== undefined && isHandingOver(own, stayingShares(this.#peers, service))
+  }
+
+  /** A replica that drains keeps its place. If a missing one has no other, the drain must not take an hour. */
+  #makeRoomIfNeeded(): void {
+    for (const [service, own] of this.#shares) {
+      const shares = [own, ...stayingShares(this.#peers, service)]
+      const isShort = sumOf(shares, 'serving') + sumOf(shares, 'starting') < own.number
+      if (isShort && !own.isEmptied && sumOf(shares, 'room') === 0) this.#deps.supervisor.hurry(service)
+    }
   }
 
   #allowRemovingIfSafe(): void {

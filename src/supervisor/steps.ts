@@ -80,7 +80,9 @@ export function nextSteps(
   const isOneMissing = wanted.some(({ name }) => !managed.some(({ spec }) => spec.name === name))
   // Outdated services outside `withTraffic` are stopping, or a step below stops or removes
   // them.
-  const isOneStopping = outdated.length > withTraffic.length
+  const isOneStopping = outdated.some(
+    service => !withTraffic.includes(service) && service.isSurplus !== true,
+  )
   const isStepRunning = unready.length > 0 || isOneStopping || isOneMissing
   // One without an image must not hold up the others.
   const changed = withTraffic

@@ -1,5 +1,7 @@
 /** The hosts of a service with `scale` share its replicas. `prove-scale.test.ts` has the faults of whole machines. */
+import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
+import { get, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import {
@@ -189,6 +191,40 @@ describe('with scale', { tags: 'long' }, () => {
     await tier.ask(second, 'apply')
     await untilSpread(balancer, [first, second], [1, 1])
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
+  })
+
+  test('a falling number cuts no long request, but a shutdown does not wait for it', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const app = `require('http').createServer((q, s) => q.url === '/' ? s.end() : s.write('.')).listen(process.env.PORT, process.env.HOST)`
+    const host = startHost(tier, 2, {
+      scale: 2,
+      command: [process.execPath, '-e', app],
+      stop: { drain: '1s' },
+    })
+    await untilSpread(balancer, [host], [2])
+    // With leastconn, each replica gets one of them.
+    const open = async () =>
+      ((await once(get(`${tier.site}stream`), 'response')) as [IncomingMessage])[0]
+    const streams = [await open(), await open()].map(stream =>
+      stream.on('error', () => undefined).resume(),
+    )
+
+    await tier.ask(balancer, 'scale', 'web', '1')
+
+    // The second message comes 10 s after the first.
+    await eventually(
+      () => host.process.output,
+      output => output.split('for 1 open request on lb').length > 2,
+    )
+    expect(streams.map(({ destroyed }) => destroyed)).toEqual([false, false])
+    edit(host, ({ services }) => Object.assign(services['web'] ?? {}, { scale: 3 }))
+    expect(await tier.ask(host, 'apply')).toContain('The number stays 1, because it is set by hand')
+    await tier.signal('web-2', 'TERM')
+    await eventually(
+      () => host.process.child.exitCode,
+      code => code === 0,
+    )
   })
 
   test('a replica that crashes again and again on one host runs on another', async () => {

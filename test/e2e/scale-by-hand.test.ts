@@ -109,7 +109,7 @@ test('a pool that sleeps is well, and so is the request that wakes it', { tags: 
   const lb = tier.balancer({}, {}, PATIENT_CHECK)
   const host = startHost(tier, 2, { scale: { min: 0, max: 2, down_after: '5s' } })
   const untilAsleep = async () => {
-    await untilSaid(host, 'web: 0 replicas (0 to 2). Nobody has come', 1)
+    await untilSaid(host, 'web: 0 replicas (0 to 2). No request has come lately', 1)
     return await eventually(
       () => tier.ask(lb, 'status'),
       text => text.includes('No server is wanted now'),

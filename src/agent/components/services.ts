@@ -11,6 +11,7 @@ import { logsOf } from '../services/logs.ts'
 import { HostServices, replaceOutdated } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
+import type { Overrides } from '../../scaling/index.ts'
 
 /** Lets operators restart this host's services, and read their logs and their use of the host. */
 export function manageServices(
@@ -19,14 +20,16 @@ export function manageServices(
     balancing,
     containers,
     scheduler,
+    overrides,
   }: {
     balancing: Balancing | undefined
     containers: ContainerWatcher | undefined
     scheduler: Scheduler
+    overrides: Overrides
   },
 ): HostServices {
   const { config, clock, supervisor, components } = node
-  const services = new HostServices({ ...node, scheduler })
+  const services = new HostServices({ ...node, scheduler, overrides })
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {

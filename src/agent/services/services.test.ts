@@ -120,7 +120,11 @@ async function host(
   const parts = { ...deps, ...cluster(), supervisor: started, tags, journal }
   const unready = () => started.services().filter(({ state }) => state !== 'ready')
   await vi.waitFor(() => expect([lines().length, unready()]).toEqual([services.length, []]), PATIENT)
-  const host = new HostServices({ ...parts, scheduler: {} as never })
+  const host = new HostServices({
+    ...parts,
+    overrides: { get: () => undefined },
+    scheduler: {} as never,
+  })
   host.allowReplacing()
   return { host, supervisor: started, tags }
 }

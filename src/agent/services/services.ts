@@ -1,4 +1,5 @@
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { NotFoundError, type PlanReport, type RolloutReport } from '../../api/index.ts'
 import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
@@ -30,6 +31,7 @@ import {
   withCurrentEnvFiles,
 } from '../../deploy/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
+import type { Overrides } from '../../scaling/index.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {
@@ -105,6 +107,7 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags
+  readonly overrides: Pick<Overrides, 'get'>
   readonly journal: Journal
   readonly scheduler: Scheduler
 }
@@ -173,10 +176,27 @@ export class HostServices {
       ({ release, replicaOf }) => release !== undefined && replicaOf === undefined,
     )
     return {
-      services: changes.map(textOf),
+      services: [...changes.map(textOf), ...this.#scaleChanges(next)],
       newInstances,
       releases: released.map(({ name }) => name).filter(name => newInstances.includes(name)),
     }
+  }
+
+  /** A change of `scale` replaces no instance, so the supervisor does not report it. */
+  #scaleChanges(next: readonly ServiceSpec[]): string[] {
+    const { supervisor, overrides } = this.#deps
+    return next.flatMap(({ name, scale }) => {
+      const before = supervisor.wanted('configuration').find(spec => spec.name === name)
+      if (before === undefined || isDeepStrictEqual(before.scale, scale)) return []
+      if (scale === undefined) return `${name}: this host no longer shares its replicas`
+      const number = scale.min === scale.max ? scale.min : `${scale.min} to ${scale.max}`
+      const byHand = overrides.get(name)
+      const limit =
+        byHand === undefined
+          ? 'If other hosts have higher limits, those count'
+          : `The number stays ${byHand}, because it is set by hand; to end that: muster scale ${name} --auto`
+      return `${name}: has new settings for scale (${number} in the ring). ${limit}`
+    })
   }
 
   /**
@@ -189,6 +209,7 @@ export class HostServices {
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.preview('configuration', next)
+    for (const { name } of changes) this.#deps.supervisor.hurry(name) // they have the old version
     this.#scaledRestarts.configure(
       next,
       changes.map(({ name }) => name),
@@ -280,7 +301,7 @@ export class HostServices {
     const { serf, peers, clock } = this.#deps
     const ofHost = this.#templateOf(service) && this.#scaledRestarts.rollout(service)
     if (ofHost !== undefined) return ofHost
-    const all = this.#instancesOf(service)
+    const all = this.#instancesOf(service).filter(({ patience }) => patience?.aborted !== false)
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)
       const warning = this.#leavingServices.warnings.get(name)
@@ -296,7 +317,9 @@ export class HostServices {
     // A failure comes first, because the other replicas wait for it. No balancer is asked while one is not ready.
     const rankOf = (name: string) =>
       Math.max(...all.filter(status => status.name === name).map(urgencyOf))
-    const [first = service, ...others] = this.#namesOf(service).sort((a, b) => rankOf(b) - rankOf(a))
+    const [first = service, ...others] = [...new Set(all.map(({ name }) => name))].sort(
+      (a, b) => rankOf(b) - rankOf(a),
+    )
     const reports: [RolloutReport, ...RolloutReport[]] = [await reportOf(first)]
     for (const name of others) if (reports.every(isDone)) reports.push(await reportOf(name))
     const traffic = reports.every(isDone)

@@ -27,7 +27,8 @@ export async function printResult(result: ApplyReport, options: PlanTextOptions)
   if (receipt === undefined) {
     if (hasBalancer(plan) && plan.settings.length > 0) print('applied; HAProxy needed no change')
     else if (hasBalancer(plan)) print('HAProxy already had this configuration; nothing was changed')
-    else if (plan.services.length === 0) print('No service has changed')
+    else if (plan.services.length === 0)
+      print(plan.settings.length > 0 ? 'applied; no service is restarted' : 'No service has changed')
     return
   }
   const { id, method, reasons, commands, tookMs } = receipt

@@ -106,7 +106,7 @@ test.each<[Ring, string]>([
   ],
   [
     { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL },
-    'web: 0 replicas (0 to 12). Nobody has come; the next request starts one.',
+    'web: 0 replicas (0 to 12). No request has come lately; the next one starts a replica.',
   ],
 ])('muster why says how many replicas there are, and why: %#', (ring, sentence) => {
   expect(findingsOf(factsOf(ring)).map(sentenceOf)[0]).toBe(sentence)

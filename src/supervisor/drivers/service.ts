@@ -40,6 +40,8 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
+  /** Set for a surplus replica whose stop is not urgent. Until the abort, its drain may take `PATIENT_DRAIN_MS`. */
+  readonly patience?: AbortSignal | undefined
   /** True if an earlier agent started this instance. */
   readonly adopted: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
@@ -75,6 +77,8 @@ interface ServiceDeps extends Deps {
   readonly onOutput: (line: string) => void
 }
 
+/** The longest drain of a replica whose stop is not urgent. A silent WebSocket lasts as long. */
+export const PATIENT_DRAIN_MS = 3_600_000
 /** If `finish` ends with this status, the service is not restarted. The number is S6's. */
 const GIVE_UP_STATUS = 125
 const PORT_WAIT_MS = 1_000
@@ -114,6 +118,7 @@ export class Service implements ManagedService {
   #drainer: Drainer | undefined
   /** Defined while the service waits for its turn to stop. An abort ends the wait. */
   #turn: AbortController | undefined
+  #patience: AbortController | undefined
   #probeAbort = new AbortController()
   #listening:
     | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
@@ -166,6 +171,7 @@ export class Service implements ManagedService {
       restarts,
       failures,
       isSurplus,
+      patience: this.#patience?.signal,
       adopted: this.#isAdopted,
       difference: this.#difference,
       spec,
@@ -189,15 +195,22 @@ export class Service implements ManagedService {
   /** Makes the supervisor replace the instance. A second call ends the wait for its turn. */
   restart(): void {
     this.#turn?.abort()
+    this.hurry()
     this.mustRestart = true
     this.#runtime.saveRecord(this)
     this.#deps.onChange(this.status)
   }
 
   /** The ring has enough other replicas, so this one waits for no turn. */
-  markSurplus(): void {
+  markSurplus({ isUrgent }: { readonly isUrgent: boolean }): void {
+    if (!isUrgent && !this.mustRestart && !this.isSurplus) this.#patience = new AbortController()
     this.isSurplus = true
     this.#turn?.abort()
+  }
+
+  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. */
+  hurry(): void {
+    this.#patience?.abort()
   }
 
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
@@ -230,7 +243,9 @@ export class Service implements ManagedService {
     this.#startAbort.abort()
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
-    const options = { drain: drainer !== undefined, timeoutMs, settings: this.spec.stop }
+    const { stop } = this.spec
+    const settings = this.#patience ? { ...stop, drain: Math.max(stop.drain, PATIENT_DRAIN_MS) } : stop
+    const options = { drain: drainer !== undefined, timeoutMs, settings }
     this.#apply(this.#core.stop(this.#nowMs(), options))
   }
 

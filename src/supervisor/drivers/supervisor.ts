@@ -244,12 +244,21 @@ export class Supervisor implements AsyncDisposable {
     return name
   }
 
-  /** Drains and stops a replica, without a wait for other services of this host. */
-  removeReplica(name: string): void {
+  /**
+   * Drains and stops a replica, without a wait for other services of this host.
+   * @param options.isUrgent false: open requests may take longer than `stop.drain`
+   */
+  removeReplica(name: string, options = { isUrgent: true }): void {
     this.#replicas.delete(name)
     this.#updateWanted('configuration')
-    for (const service of this.#named(name)) service.markSurplus()
+    for (const service of this.#named(name)) service.markSurplus(options)
     this.#schedule()
+  }
+
+  /** Limits the drains of a service's surplus replicas to `stop.drain`. */
+  hurry(service: string): void {
+    for (const replica of this.#services.values())
+      if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
   }
 
   /**
@@ -339,6 +348,7 @@ export class Supervisor implements AsyncDisposable {
     const owners = owner === undefined ? [...this.#wanted.keys()] : [owner]
     for (const stopped of owners) this.#stoppedOwners.add(stopped)
     const owned = [...this.#services.values()].filter(service => owners.includes(service.owner))
+    for (const service of owned) service.hurry()
     await Promise.allSettled(owned.map(({ adopting }) => adopting))
     const stopping = owned.filter(({ status }) => !(keepAdopted && status.adopted))
     const releases =

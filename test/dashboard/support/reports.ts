@@ -174,7 +174,7 @@ export const REPORTS = {
       scaled(
         'api',
         'api',
-        '0 replicas (0 to 4). Nobody has come; the next request starts one.',
+        '0 replicas (0 to 4). No request has come lately; the next one starts a replica.',
         [0, 0],
       ),
       scaled(
