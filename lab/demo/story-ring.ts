@@ -13,7 +13,7 @@ export const SCALE = { min: 3, max: 12, concurrency: 4, down_after: '15s' }
 const WORK_MS = 200
 
 export interface Replicas {
-  /** What the balancer's agent says in `muster status`. */
+  /** Returns the sentence of the balancer's agent in `muster status`. */
   readonly report: ScaleReport
   /** The addresses of the servers that take requests, with the port. */
   readonly inTraffic: readonly string[]

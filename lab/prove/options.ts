@@ -8,7 +8,7 @@ import { toInteger } from '../../src/cli/options/to-integer.ts'
 export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
-/** What `muster prove scale` does to hosts. */
+/** The things that `muster prove scale` does to hosts. */
 export const TROUBLES = ['power-cut', 'freeze', 'split', 'drain', 'shutdown'] as const
 export type Trouble = (typeof TROUBLES)[number]
 

@@ -124,7 +124,7 @@ export class DeployJobs {
   }
 
   /**
-   * Of two hosts that want to begin in the same moment, the one whose name comes first does. It answers only
+   * If two hosts want to begin in the same moment, the one whose name comes first does. It answers only
    * when it has begun. The other one answers at once, and asks again before it begins.
    */
   async #meetRival(service: string, rival: string): Promise<void> {

@@ -36,7 +36,7 @@ import {
   LOOK_CALL,
   PUT_CALL,
 } from './queries.ts'
-import { remainingReplicas } from './replaced-first.ts'
+import { remainingReplicas, stoppingReplicas } from './replaced-first.ts'
 
 export type DrainRequest = RequestOf<'POST /v1/drain'>
 
@@ -275,6 +275,7 @@ export class OperatorDrains {
       balancer => balancer.sessions === 0 && !balancer.bound && !balancer.open && balancer.confirmed,
     )
     const replicas = record.undone ? [] : remainingReplicas(record, this.#deps.serf.members())
+    const stopping = record.undone ? 0 : stoppingReplicas(record, this.#deps.serf.members())
     return {
       server: record.server,
       pool: record.pool,
@@ -286,7 +287,8 @@ export class OperatorDrains {
       takenBack: record.undone,
       sessions: balancers.reduce((sum, balancer) => sum + balancer.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : Math.max(...ages),
-      done: isDone && silent.length === 0 && (record.forced || replicas.length === 0),
+      done: isDone && silent.length === 0 && (record.forced || replicas.length + stopping === 0),
+      ...(stopping > 0 && { stopping }),
       ...(replicas.length > 0 && { replicas }),
       heldBack: [...answers.values()].find(answer => answer.suspendedIn !== undefined)?.suspendedIn,
       balancers,

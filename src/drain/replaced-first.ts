@@ -2,6 +2,7 @@
 import { sharesIn } from '../cluster/index.ts'
 import type { SerfMember } from '../serf/index.ts'
 import type { DrainTarget } from './queries.ts'
+import { sumOf } from '../base/index.ts'
 
 /** The replicas of one service that a drained host still has. */
 export interface RemainingReplicas {
@@ -32,4 +33,17 @@ export function remainingReplicas(
       const count = share.serving + share.starting
       return { service, pool: share.pool, count, hasOtherPlace: hasRoom || replicas >= share.number }
     })
+}
+
+/** Returns the number of replicas of a drained host that are replaced, but have not ended. A worker may finish its job. */
+export function stoppingReplicas(
+  { server, pool }: DrainTarget,
+  members: readonly SerfMember[],
+): number {
+  const host = members.find(({ name, status }) => name === server && status === 'alive')
+  const shares = [...sharesIn(host?.tags ?? {}).values()]
+  return sumOf(
+    shares.filter(share => (pool ?? share.pool) === share.pool),
+    'stopping',
+  )
 }

@@ -274,6 +274,8 @@ export type Warning =
       readonly holdMs: number
       readonly startMs: number | undefined
     }
+  /** Replicas have had more requests than workers, and have failed their health checks meanwhile. */
+  | { readonly code: 'checks-overloaded'; readonly pool: string; readonly concurrency: number }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */
   | { readonly code: 'no-requests'; readonly rate: number }
   /** Another balancer sees more harm than this one. */

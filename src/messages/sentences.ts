@@ -224,6 +224,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     first === undefined
       ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
       : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
+  'checks-overloaded': ({ pool, concurrency }) =>
+    say`replicas of pool ${pool} have failed their health checks while they were full, so the others got even more. A check may wait behind the requests. Write balancer.pools.${pool}.max_connections: ${concurrency}, so that requests wait in the balancer`,
   'hold-too-short': ({ pool, holdMs, startMs }) =>
     startMs === undefined
       ? say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`
@@ -243,7 +245,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'scale-min': traffic => say`${needText(traffic)}, so the minimum holds`,
   'scale-max': traffic => say`${needText(traffic)}, which is above the maximum`,
   'scale-earlier-peak': ({ agoMs, fallsInMs, ...traffic }) =>
-    say`${needText(traffic)}. More were needed ${age(agoMs)} ago; the number falls ${fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
+    say`${needText(traffic)}. More were needed ${age(agoMs)} ago; the number falls ${typeof fallsInMs === 'number' && fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
   'scale-failing': 'Most requests fail, so the number does not fall',
   'scale-deploy': 'A deploy runs, so the number does not fall',
   'scale-no-help': 'More replicas have not answered more requests, so the number rises no further',

@@ -23,7 +23,7 @@ export const OBSTACLES = [
 ] as const
 export type Obstacle = (typeof OBSTACLES)[number]
 
-/** What a host tells the ring about one of its services. `cluster/tags/scale.ts` writes it into a tag. */
+/** A host's announcement about one of its services. `cluster/tags/scale.ts` writes it into a tag. */
 export interface Share {
   /** The limits in this host's settings. */
   readonly min: number
@@ -52,6 +52,8 @@ export interface Share {
   readonly deploy: number
   /** The number of the host's own version, if that is above `deploy`. Else 0. */
   readonly took: number
+  /** The replicas that are being drained or stopped. The scheduler sets it, for `muster drain`. */
+  readonly stopping: number
   /** The memory of one replica in MiB, for hosts that have never run one. 0: not known. The scheduler sets it. */
   readonly megabytes: number
   /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
@@ -79,6 +81,7 @@ export function emptyShare(fields: Partial<Share> = {}): Share {
     isOutdated: false,
     deploy: 0,
     took: 0,
+    stopping: 0,
     megabytes: 0,
     isSettling: false,
     isUnstable: false,
@@ -98,7 +101,7 @@ export interface Peer {
   readonly balancer: BalancerView | undefined
 }
 
-/** What a balancer tells the ring. */
+/** A balancer's announcement. */
 export interface BalancerView {
   /** The number of replicas that the traffic needs, by pool. */
   readonly wanted: ReadonlyMap<string, number>
@@ -123,7 +126,7 @@ export interface OwnService
   readonly name: string
   /** How many more replicas the host can start now. */
   readonly room: number
-  /** As in `Share`. Default 0. */
+  /** See `Share`. Default 0. */
   readonly took?: number
   /** A deploy has begun, and is not complete. A move could put an unproved version in place of a good one. */
   readonly isDeploying?: boolean

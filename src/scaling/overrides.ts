@@ -138,7 +138,7 @@ export function scaledNamesIn({ services, balancer }: AgentConfig): string[] {
   ]
 }
 
-/** Of two commands in the same second, all nodes take the higher number. */
+/** If two commands have the same second, all nodes take the higher number. */
 function isNewer(record: Override, known: Override): boolean {
   if (record.stamp !== known.stamp) return record.stamp > known.stamp
   return (record.number ?? -1) > (known.number ?? -1)

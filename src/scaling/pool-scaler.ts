@@ -14,6 +14,8 @@ const USAGE_SECONDS_MAX = 5
 const ASK_SECONDS = { busy: 2, quiet: 30 }
 /** The traffic counts as over after this time. */
 const QUIET_SECONDS = 10
+/** A warning about an overload stays this long, so that somebody sees it. */
+const WARNING_SECONDS = 600
 /** A host is busy if its replicas wait for a processor for this share of their time. */
 const BUSY_WAIT_SHARE = 0.25
 
@@ -36,6 +38,8 @@ export class PoolScaler {
   #waking: { readonly at: number; hasFailed: boolean } | undefined
   /** Defined if requests have failed during the last start after a sleep. */
   #lateStartMs: number | undefined
+  /** The last time when checks failed while the replicas had more requests than workers. */
+  #checksOverloadedAt = Number.NEGATIVE_INFINITY
 
   constructor(pool: ScaledPool) {
     this.pool = pool
@@ -55,7 +59,15 @@ export class PoolScaler {
     const startMs = holdMs === 0 ? undefined : this.#lateStartMs
     const isShort = min === 0 && max > 0 && (holdMs === 0 || (startMs ?? 0) > holdMs)
     const hold = isShort ? ({ code: 'hold-too-short', pool, holdMs, startMs } as const) : undefined
-    return [conflict, hold].filter(warning => warning !== undefined)
+    const concurrency = this.concurrency()
+    const isRecent =
+      this.#seconds - this.#checksOverloadedAt < WARNING_SECONDS &&
+      this.pool.settings.max_connections === null
+    const checks =
+      isRecent && concurrency !== undefined
+        ? ({ code: 'checks-overloaded', pool, concurrency: Math.ceil(concurrency) } as const)
+        : undefined
+    return [conflict, hold, checks].filter(warning => warning !== undefined)
   }
 
   /**
@@ -104,11 +116,12 @@ export class PoolScaler {
     return { service, withBacklog: this.#isCrowded && this.concurrency() === undefined }
   }
 
-  /** Lets one second pass. */
-  step(own: OwnCounts, state: { isDeploying: boolean }): void {
+  /** Lets one second pass. @param state.running the servers, with those whose checks fail */
+  step(own: OwnCounts, state: { isDeploying: boolean; running?: number }): void {
     this.#seconds++
-    const { ready } = own
+    const ready = Math.max(own.ready, state.running ?? 0)
     const counts = this.#withOthers(own)
+    if (ready > own.ready && own.excess > ready) this.#checksOverloadedAt = this.#seconds
     if (isUsed(counts)) this.#usedAt = this.#seconds
     if (counts.inFlight > ready) this.#isCrowded = true
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false

@@ -6,7 +6,7 @@ import {
   type PeerQueries,
   wantedTags,
 } from '../cluster/index.ts'
-import type { Balancer } from '../haproxy/index.ts'
+import type { Balancer, ServerStatus } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
 import { COUNTS_CALL, type PoolCounts, POOLS_IN_CALL_MAX, USAGE_CALL } from './calls.ts'
@@ -155,11 +155,15 @@ export class Scaling {
     }))
     const counts = await this.#counter.read(pools)
     if (this.#isStopped) return
+    const statuses = this.#deps.balancer.status().pools
     for (const [name, own] of counts) {
       const scaler = this.#scalers.get(name)
       if (scaler === undefined) continue
       const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
-      scaler.step(own, { isDeploying })
+      scaler.step(own, {
+        isDeploying,
+        running: runningIn(statuses.find(pool => pool.name === name)?.servers ?? []),
+      })
       this.#askHosts(scaler)
     }
     this.#announce()
@@ -213,4 +217,11 @@ export class Scaling {
     )
     this.#changes.notify()
   }
+}
+
+/** Counts the servers that run. In an overload, health checks wait behind the requests, and fail. */
+function runningIn(servers: readonly ServerStatus[]): number {
+  const isOverloaded = ({ liveness, reason }: ServerStatus) =>
+    liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'held-out')
+  return servers.filter(server => server.state === 'ready' || isOverloaded(server)).length
 }

@@ -85,7 +85,8 @@ export class ReplicaStates {
       return 'failed'
     }
     // A replica that crashes soon after each start is ready most of the time.
-    if (keepsFailing && hasServed && clock.wallMs() - since < spec.restart.stable) return 'failed'
+    const hasCrashed = hasServed && failure?.reason.code !== 'not-started'
+    if (keepsFailing && hasCrashed && clock.wallMs() - since < spec.restart.stable) return 'failed'
     if (ready.isInTraffic) return 'serving'
     return hasServed ? 'restarting' : 'starting'
   }

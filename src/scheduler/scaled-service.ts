@@ -1,7 +1,14 @@
 import { type Clock, type Log, sumOf } from '../base/index.ts'
 import type { NodeTags, PeerQueries } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
-import type { BalancerView, OwnService, Peer, Replica, Share } from '../placement/index.ts'
+import {
+  type BalancerView,
+  HOST_REPLICAS_MAX,
+  type OwnService,
+  type Peer,
+  type Replica,
+  type Share,
+} from '../placement/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   replicaNumber,
@@ -57,6 +64,8 @@ export class ScaledService {
   readonly #states: ReplicaStates
   #image: ImageKeeper
   #lastFailure: string | undefined
+  /** The replica that `#lastFailure` is about. */
+  #failedName: string | undefined
 
   constructor(template: Template, saved: SavedService | undefined, deps: ServiceDeps) {
     this.template = template
@@ -80,9 +89,14 @@ export class ScaledService {
     return this.#image.problem ?? this.#lastFailure
   }
 
-  /** The measured memory of one replica in MiB, or 0. */
-  get megabytes(): number {
-    return Math.ceil((this.#measuredBytes ?? 0) / MIB)
+  /** Returns the fields of this host's share that placement does not know. */
+  shareFacts({ isEmptied }: Share): Pick<Share, 'megabytes' | 'stopping'> {
+    // Only a drain of the host waits for them, and each change of the share is gossiped.
+    const stopping = isEmptied ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
+    return {
+      megabytes: Math.ceil((this.#measuredBytes ?? 0) / MIB),
+      stopping: Math.min(stopping, HOST_REPLICAS_MAX),
+    }
   }
 
   get #replicaBytes(): number {
@@ -135,7 +149,7 @@ export class ScaledService {
       balancers.length > 0 &&
       balancers.every(view => view.isDown(`${serf.local().name}:${endpoint?.port}`))
     const replicas = this.#states.of(counted, isDown)
-    this.#noteFailure(instances)
+    this.#noteFailure(instances, replicas)
     const rejection = instances.some(isRejected) ? 'rejected' : this.#rejectionAmong(peers, replicas)
     const room = roomFor(this.template, {
       replicas: new Set(instances.map(status => status.name)).size,
@@ -189,11 +203,13 @@ export class ScaledService {
   }
 
   /** Placement removes a replica that has failed, so its words are kept here. */
-  #noteFailure(instances: readonly ServiceStatus[]): void {
-    const failure = instances.find(
-      ({ state }) => state === 'backoff' || state === 'quarantined',
-    )?.failure
-    if (failure !== undefined) this.#lastFailure = toSentence(failure.reason)
+  #noteFailure(instances: readonly ServiceStatus[], replicas: readonly Replica[]): void {
+    const failed = instances.find(({ state }) => state === 'backoff' || state === 'quarantined')
+    if (failed?.failure !== undefined) {
+      this.#lastFailure = toSentence(failed.failure.reason)
+      this.#failedName = failed.name
+    } else if (replicas.some(({ name, state }) => name === this.#failedName && state === 'serving'))
+      this.#lastFailure = this.#failedName = undefined
     if (this.#states.isUnreachable) this.#lastFailure = toSentence({ code: 'replica-unreachable' })
   }
 }

@@ -251,7 +251,7 @@ export class Scheduler {
     this.#shares = new Map(
       [...decision.shares].map(([name, share]) => [
         name,
-        { ...share, megabytes: this.#services.get(name)?.megabytes ?? 0 },
+        { ...share, ...this.#services.get(name)?.shareFacts(share) },
       ]),
     )
     announce(tags, [...this.#shares])

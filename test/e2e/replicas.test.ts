@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
+import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import {
@@ -16,6 +17,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 import { ScaleTier } from '../../lab/harness/scale-tier.ts'
 import { apiRequest } from '../../src/api/index.ts'
 import { sharesIn } from '../../src/cluster/index.ts'
+import { wantedOn } from '../support/wanted.ts'
 
 /** Starts the host `web-N`, whose service `web` has these settings. */
 function startHost(tier: Tier, host: number, web: object): TierAgent {
@@ -227,6 +229,42 @@ describe('with scale', { tags: 'long' }, () => {
     )
   })
 
+  test('the number rises in an overload that makes the health checks fail, and doctor names max_connections', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer()
+    // One request at a time, 200 ms each. Checks wait in the same queue.
+    const app = `let last = Promise.resolve(); require('http').createServer((q, s) => { last = last.then(() => new Promise(r => setTimeout(r, 200))).then(() => s.end()) }).listen(process.env.PORT, process.env.HOST)`
+    const web = { command: [process.execPath, '-e', app], scale: { min: 2, max: 8, concurrency: 1 } }
+    await untilSpread(balancer, [startHost(tier, 2, web), startHost(tier, 3, web)], [1, 1])
+    await using load = loadOn(tier, { ratePerSecond: 24, echo: false, timeoutMs: 60_000 })
+    await eventually(
+      () => wantedOn(balancer, 'web'),
+      wanted => (wanted ?? 0) >= 6,
+    )
+    await eventually(
+      () => tier.ask(balancer, 'doctor').catch(String),
+      said => said.includes('pools.web.max_connections: 1'),
+      2_000,
+    )
+    load.rateFactor = 0.1
+  })
+
+  test('a WebSocket whose client has gone does not keep a replica, although the application keeps its side open', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const upgrade = String.raw`HTTP/1.1 101 x\r\nconnection: upgrade\r\nupgrade: test\r\n\r\n`
+    const app = `require('http').createServer((q, s) => s.end()).on('upgrade', (q, s) => s.on('error', () => {}).write('${upgrade}')).listen(process.env.PORT, process.env.HOST)`
+    const host = startHost(tier, 2, { scale: 2, command: [process.execPath, '-e', app] })
+    await untilSpread(balancer, [host], [2])
+    const open = async () =>
+      (
+        await once(get(tier.site, { headers: { connection: 'upgrade', upgrade: 'test' } }), 'upgrade')
+      )[1] as Socket
+    for (const socket of [await open(), await open()]) socket.end()
+    await tier.ask(balancer, 'scale', 'web', '1')
+    await untilSpread(balancer, [host], [1])
+  })
+
   test('a replica that crashes again and again on one host runs on another', async () => {
     await using tier = await Tier.open()
     const { balancer, hosts } = await twoHosts(
@@ -275,10 +313,10 @@ describe('with scale', { tags: 'long' }, () => {
     expect(await fewestSince(tier, balancer, sinceMs)).toBeGreaterThanOrEqual(2)
   })
 
-  test('workers without a pool are shared, and move away from a drained host', async () => {
+  test('workers without a pool are shared, and the drain of a host waits until its worker has ended', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer()
-    const services = { jobs: { command: 'sleep 1000', scale: 2 } }
+    const services = { jobs: { command: `trap 'sleep 4; exit' TERM; sleep 1000 & wait`, scale: 2 } }
     const hosts = [2, 3].map(host =>
       tier.muster(`web-${host}`, host, { cluster: { join: [tier.gossip(1)] }, services }),
     )
@@ -289,6 +327,7 @@ describe('with scale', { tags: 'long' }, () => {
       )
     await untilCounts('1,1')
     await tier.ask(balancer, 'drain', 'web-3', '--timeout', '2m')
+    expect((await hosts[1]?.status())?.services).toEqual([])
     await untilCounts('2,0')
   })
 })

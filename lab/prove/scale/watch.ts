@@ -3,7 +3,7 @@ import { type Clock, messageOf, sleep } from '../../../src/base/index.ts'
 import type { Machine, ScaleTier } from '../../harness/scale-tier.ts'
 import { type Change, changesIn, inTrafficOn, logOf } from './census.ts'
 
-/** What must hold during an act, and after it. */
+/** The promise that must hold during an act, and after it. */
 export interface Promised {
   readonly number: number
   /** The hosts that must share the replicas evenly. */

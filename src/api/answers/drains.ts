@@ -38,6 +38,9 @@ export const DrainReport = z
       .array(z.object({ service: text, pool: text.optional(), count: integer, hasOtherPlace: boolean }))
       .optional()
       .describe('The replicas of services with `scale` that other hosts must still replace.'),
+    stopping: integer
+      .optional()
+      .describe('The number of replicas that are replaced, but have not ended yet.'),
     heldBack: text
       .optional()
       .describe('A pool in which the drain is suspended, because the pool has no other live server.'),

@@ -27,6 +27,8 @@ export function progressText(drain: DrainReport): string {
   if (poolWithSuspendedDrain !== undefined)
     parts.push(`stays in traffic until pool ${poolWithSuspendedDrain} has another live server`)
   else if (withNewClients !== '') parts.push(`still gets new clients on ${withNewClients}`)
+  if (drain.stopping !== undefined)
+    parts.push(`waiting for the end of ${formatCount(drain.stopping, 'replica')}`)
   if (unconfirmed !== '') parts.push(`not confirmed by ${unconfirmed}`)
   if (silent.length > 0) parts.push(`no answer from ${joinNames(silent)}`)
   return parts.length === 0 ? 'nothing left' : parts.join('; ')

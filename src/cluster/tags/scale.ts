@@ -33,6 +33,7 @@ const NUMBERS = {
   failed: ['c', HOST_REPLICAS_MAX],
   marked: ['m', HOST_REPLICAS_MAX],
   room: ['f', HOST_REPLICAS_MAX],
+  stopping: ['e', HOST_REPLICAS_MAX],
   megabytes: ['g', 2 ** 24],
   deploy: ['d', 2 ** 32],
   took: ['t', 2 ** 32],

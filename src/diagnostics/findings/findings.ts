@@ -162,7 +162,12 @@ function nameIn(warning: Warning): string | undefined {
   if (warning.code === 'requests-fail' || warning.code === 'requests-queue' || 'requests' in warning)
     return warning.pool
   if ('list' in warning) return warning.pool
-  if (warning.code === 'scale-conflict' || warning.code === 'hold-too-short') return warning.pool
+  if (
+    warning.code === 'scale-conflict' ||
+    warning.code === 'hold-too-short' ||
+    warning.code === 'checks-overloaded'
+  )
+    return warning.pool
   if (warning.code === 'other-balancer') return warning.balancer
   if (warning.code === 'name-claimed') return warning.name
   if (warning.code === 'container-labels') return warning.container

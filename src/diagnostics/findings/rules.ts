@@ -289,6 +289,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['answer-timed-out', hasWarning('answer-timed-out')],
   ['answer-refused', hasWarning('answer-refused')],
   ['scale-conflict', hasWarning('scale-conflict')],
+  ['checks-overloaded', hasWarning('checks-overloaded')],
   ['hold-too-short', hasWarning('hold-too-short')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],

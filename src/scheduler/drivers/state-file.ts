@@ -26,7 +26,7 @@ const SavedState = z.object({
 })
 export type SavedState = z.output<typeof SavedState>
 
-/** Keeps what a host cannot learn again from the ring at once. */
+/** Keeps the facts that a host cannot learn again from the ring at once. */
 export class StateFile {
   readonly #path: string
   readonly #writes = new JobQueue()
