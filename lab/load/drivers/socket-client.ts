@@ -104,6 +104,7 @@ export class SocketClient {
     while (this.#pending[0] !== undefined && this.#pending[0].sentAtMs < oldestMs)
       this.#fail(this.#pending.shift() as PendingMessage, 'no echo in time')
     if (this.#state === 'open' && nowMs >= this.#endsAtMs) this.end()
+    this.#closeIfDone() // the last echo may have timed out
     if (nowMs - this.#closingAtMs > CLOSING_MS_MAX) this.abort()
   }
 
