@@ -2,7 +2,6 @@
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
-import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import {
@@ -247,22 +246,6 @@ describe('with scale', { tags: 'long' }, () => {
       2_000,
     )
     load.rateFactor = 0.1
-  })
-
-  test('a WebSocket whose client has gone does not keep a replica, although the application keeps its side open', async () => {
-    await using tier = await Tier.open()
-    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
-    const upgrade = String.raw`HTTP/1.1 101 x\r\nconnection: upgrade\r\nupgrade: test\r\n\r\n`
-    const app = `require('http').createServer((q, s) => s.end()).on('upgrade', (q, s) => s.on('error', () => {}).write('${upgrade}')).listen(process.env.PORT, process.env.HOST)`
-    const host = startHost(tier, 2, { scale: 2, command: [process.execPath, '-e', app] })
-    await untilSpread(balancer, [host], [2])
-    const open = async () =>
-      (
-        await once(get(tier.site, { headers: { connection: 'upgrade', upgrade: 'test' } }), 'upgrade')
-      )[1] as Socket
-    for (const socket of [await open(), await open()]) socket.end()
-    await tier.ask(balancer, 'scale', 'web', '1')
-    await untilSpread(balancer, [host], [1])
   })
 
   test('a replica that crashes again and again on one host runs on another', async () => {

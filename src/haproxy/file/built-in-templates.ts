@@ -72,8 +72,6 @@ defaults
     timeout server 30s
     timeout queue 5s
     timeout tunnel 1h
-    timeout client-fin 30s
-    timeout server-fin 30s
     timeout check 500ms
     retries 3
     option redispatch 1
