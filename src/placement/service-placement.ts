@@ -21,9 +21,9 @@ import {
 
 /** A replica moves only after this time without news about its service. */
 const CALM_MS = 5_000
-/** Free memory wavers. Room for just one replica must last this long before the host announces it again. */
+/** Free memory changes all the time. Room for just one replica must last this long before the host announces it again. */
 const MEMORY_CALM_MS = 30_000
-/** A host stops counting on its own slow starts. If it does not, the others do so this much later. */
+/** A host stops counting its own slow starts. If that host hangs, the other hosts stop this much later. */
 const START_GRACE_MS = 10_000
 
 /** The things that hold for all services of this host in one pass. */
@@ -103,7 +103,7 @@ export class ServicePlacement {
     if (situation.isSettling) return next
 
     this.#isMoving &&= share.starting > 0 && leaveRankOf(share) === 0
-    // Of two starts for one place, the slower one stops.
+    // If two replicas start for one place, the slower one stops.
     const startsNeeded = Math.max(0, openPlaces(view) + Number(this.#isMoving))
     stop('starting', share.starting - startsNeeded, { code: 'not-needed' })
     stop('failed', failedToStop(view), { code: 'starts-fail' })

@@ -105,7 +105,7 @@ export interface Peer {
 export interface BalancerView {
   /** The number of replicas that the traffic needs, by pool. */
   readonly wanted: ReadonlyMap<string, number>
-  /** True if the host has servers on this balancer, and all are down. Can be true for a wrong host. */
+  /** True if all servers of a host are down on this balancer. `host:port` asks about one. Can be true for a wrong name. */
   isDown(host: string): boolean
 }
 

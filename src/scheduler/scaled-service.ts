@@ -38,7 +38,7 @@ interface ServiceDeps {
 /** The facts of the ring and the host that all services share in one pass. */
 export interface SharedFacts {
   readonly peers: readonly Peer[]
-  /** Of all alive balancers, also of this node. */
+  /** The views of all alive balancers. This node can be one of them. */
   readonly balancers: readonly BalancerView[]
   readonly freeBytes: number
   readonly totalBytes: number

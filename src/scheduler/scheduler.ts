@@ -93,7 +93,7 @@ export class Scheduler {
   readonly #drains: KnownDrains
   readonly #inTraffic: InTraffic
   readonly #services = new Map<string, ScaledService>()
-  /** The services that have had their number once. Until then, the services that they succeed keep running. */
+  /** The services that have reached their number once. Removed services keep running until all have. */
   readonly #placed = new WeakSet<ScaledService>()
   readonly #timer: TickTimer
   readonly #passes: Listeners
@@ -179,12 +179,12 @@ export class Scheduler {
     this.wake()
   }
 
-  /** Returns the number for `tookDeploy` if only this host restarts. It ends the state of an outdated host. */
+  /** Returns the number for `tookDeploy` if only this host restarts. With that number, the host is not outdated. */
   presentDeploy(service: string): number {
     return this.#services.get(service)?.deploys.present(this.#deps.clock.wallMs()) ?? 0
   }
 
-  /** While one host says true, no replica moves. The next complete deploy ends that, too. */
+  /** No replica moves while any host announces a deploy. A complete deploy also ends the announcement. */
   setDeploying(service: string, isDeploying: boolean): void {
     const deploys = this.#services.get(service)?.deploys
     if (deploys !== undefined) deploys.isDeploying = isDeploying
@@ -196,8 +196,8 @@ export class Scheduler {
   }
 
   /**
-   * Lets other hosts replace this host's replicas, and starts none from now on. Resolves when all are draining, if
-   * they have no other place, after their `ready.timeout`, or on abort. Never rejects.
+   * Lets other hosts replace this host's replicas, and starts none from now on. Resolves when all replicas drain.
+   * Resolves earlier if they have no other place, after their `ready.timeout`, or on abort. Never rejects.
    */
   async handOver(signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
@@ -376,7 +376,7 @@ export class Scheduler {
       if (!hosts.includes(host)) return
       const { pool, marked = 0 } = this.#shares.get(service) ?? {}
       if (pool === undefined || marked === 0) return tell(host, share)
-      // A drain may rely only on replicas that get traffic. The sign of life must not wait for that count.
+      // A drain may rely only on replicas that get traffic. But placement must hear at once that the host lives.
       tell(host, { ...share, serving: 0 })
       counted ??= this.#inTraffic.ask(pool)
       void counted.then(countOf =>
@@ -388,7 +388,7 @@ export class Scheduler {
   }
 
   #answer(service: string): Promise<Share> | undefined {
-    // A balancer is asked, too. If it were silent, the hosts would not wait for its verdict.
+    // Hosts also ask balancers. They take a silent balancer for dead, and ignore which servers it has up.
     if (!this.#services.has(service)) return Promise.resolve(emptyShare())
     this.#pass()
     const share = this.#shares.get(service)
@@ -400,7 +400,7 @@ export class Scheduler {
     return own !== undefined && isHandingOver(own, stayingShares(this.#peers, service))
   }
 
-  /** A replica that drains keeps its place. If a missing one has no other, the drain must not take an hour. */
+  /** A draining replica still takes room. This shortens its drain if a missing replica has no other place. */
   #makeRoomIfNeeded(): void {
     for (const [service, own] of this.#shares) {
       const shares = [own, ...stayingShares(this.#peers, service)]
