@@ -2,6 +2,7 @@ import { Scope } from '../base/index.ts'
 import type { AgentConfig } from '../config/index.ts'
 import type { Agent } from './agent.ts'
 import { Components } from './component.ts'
+import { shareAddresses } from './components/address.ts'
 import { checkBalancer, renewCertificates, startBalancer } from './components/balancer.ts'
 import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
 import type { AgentDeps } from './components/context.ts'
@@ -70,6 +71,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const providers = await startProviders(node, [docker])
   const balancer = await startBalancer(node, { dashboard, providers })
   const { balancing } = balancer
+  await shareAddresses(node, balancing)
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)

@@ -16,14 +16,15 @@ const mayImport: Record<string, readonly string[]> = {
   placement: ['base'],
   supervisor: ['placement', 'docker', 'logs', 'base'],
   pool: ['codec', 'base'],
-  haproxy: ['pool', 'placement', 'base'],
+  vip: ['supervisor', 'handlers', 'base'],
+  haproxy: ['vip', 'pool', 'placement', 'base'],
   acme: ['base'],
   journal: ['base'],
   import: ['haproxy', 'base'],
   api: ['base'],
   ledger: [],
   dashboard: ['api'],
-  messages: ['placement', 'acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
+  messages: ['vip', 'placement', 'acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
   config: ['placement', 'api', 'acme', 'haproxy', 'supervisor', 'handlers', 'joining', 'serf', 'base'],
   cluster: [
     'placement',
@@ -53,6 +54,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   drain: [
+    'vip',
     'placement',
     'cluster',
     'messages',
@@ -108,6 +110,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   diagnostics: [
+    'vip',
     'scheduler',
     'scaling',
     'placement',
@@ -127,6 +130,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   agent: [
+    'vip',
     'scheduler',
     'scaling',
     'placement',

@@ -23,6 +23,12 @@ const TLS = { bind: ':444', certificates: '/a.pem' }
 
 /** Keys that only the agent itself uses; HAProxy is not told. */
 const OWN = [
+  'address',
+  'failover.interface',
+  'failover.router_id',
+  'failover.interval',
+  'failover.drain',
+  'failover.hook',
   'watch',
   'drift',
   'labels.hosts',

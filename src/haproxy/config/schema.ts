@@ -21,6 +21,7 @@ import {
 } from '../../base/schema.ts'
 import { poolScale } from '../../placement/schema.ts'
 import { from } from '../../pool/schema.ts'
+import { failover, sharedAddresses } from '../../vip/schema.ts'
 import { SECTIONS } from './sections.ts'
 
 const mode = z.enum(['http', 'tcp'], 'takes http or tcp')
@@ -324,6 +325,8 @@ const balancerSettings = settings({
     .describe(
       'The addresses or networks of proxies in front, such as a CDN. Only their `X-Forwarded-*` headers count.',
     ),
+  address: sharedAddresses,
+  failover,
   frontends: mapOf(frontend).optional(),
   // Without settings, as in `web:`, a pool is null.
   pools: mapOf(pool.or(z.null().transform(() => pool.parse({})))).optional(),
