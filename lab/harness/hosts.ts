@@ -12,6 +12,9 @@
  * traffic the cable `data`. So each can be cut alone. Clients run in the test's own process,
  * which reaches host 1 over a third bridge, `client`.
  *
+ * A LAN (`open(hosts, 'lan')`) has only the bridge `data`, and the test's own process is on it, too. It has
+ * IPv6, and neighbours are found by ARP, so an address can move between hosts.
+ *
  * Needs root, or `npm test`, which runs the tests in a network that they may change.
  */
 import { execFile } from 'node:child_process'
@@ -35,19 +38,17 @@ export const CABLES: readonly Cable[] = ['data', 'gossip']
 const BRIDGES = [...CABLES, 'client'] as const
 type Bridge = (typeof BRIDGES)[number]
 
+/** The hosts that clients reach over the bridge `client`. In a LAN, they reach all hosts. */
+type Sites = readonly number[] | 'lan'
+
 export class Hosts implements TierHosts {
   readonly #n: number
   readonly #hosts: readonly number[]
-  readonly #sites: readonly number[]
+  readonly #sites: Sites
   readonly #namespace: Namespace
   readonly #directory = mkdtempSync(join(tmpdir(), 'hosts-'))
 
-  private constructor(
-    n: number,
-    hosts: readonly number[],
-    sites: readonly number[],
-    namespace: Namespace,
-  ) {
+  private constructor(n: number, hosts: readonly number[], sites: Sites, namespace: Namespace) {
     this.#sites = sites
     this.#n = n
     this.#hosts = hosts
@@ -57,10 +58,9 @@ export class Hosts implements TierHosts {
   /**
    * Host `h` is 10.77.n.h, where n differs from test to test. Clients reach it as 10.78.n.h.
    * @param hosts the numbers of the hosts, 1 to 250. Host 1 is required
-   * @param sites the hosts that clients can reach
    * @throws when this process may not change its network. Nothing is left behind then
    */
-  static async open(hosts: readonly number[], sites: readonly number[] = [1]): Promise<Hosts> {
+  static async open(hosts: readonly number[], sites: Sites = [1]): Promise<Hosts> {
     const opened = new Hosts(freshNumber(), hosts, sites, await Namespace.open({ ownNetwork: true }))
     try {
       await opened.#lay()
@@ -77,13 +77,18 @@ export class Hosts implements TierHosts {
     return `10.77.${this.#n}.${host}`
   }
 
+  /** The IPv6 address of a host in a LAN. */
+  ip6(host: number): string {
+    return `fd77:${this.#n + 1}::${host}`
+  }
+
   get siteIp(): string {
     return this.siteIpOf(1)
   }
 
   /** The address of a host for clients in the test's own process. */
   siteIpOf(host: number): string {
-    return `10.78.${this.#n}.${host}`
+    return this.#sites === 'lan' ? this.ip(host) : `10.78.${this.#n}.${host}`
   }
 
   /** The file of a host's network namespace, as the test's own process can open it. */
@@ -114,11 +119,11 @@ export class Hosts implements TierHosts {
    * Cuts a host's cables at the bridge. The host keeps its addresses and routes, as when a
    * switch dies.
    */
-  async cutLink(host: number, cables: readonly Cable[] = CABLES): Promise<void> {
+  async cutLink(host: number, cables = this.#cables): Promise<void> {
     await this.#onBridge(cables.map(cable => `ip link set ${cable}${host} down`))
   }
 
-  async healLink(host: number, cables: readonly Cable[] = CABLES): Promise<void> {
+  async healLink(host: number, cables = this.#cables): Promise<void> {
     await this.#onBridge(cables.map(cable => `ip link set ${cable}${host} up`))
   }
 
@@ -126,12 +131,29 @@ export class Hosts implements TierHosts {
    * Cuts one direction: the host receives nothing, but its own packets still arrive at the
    * others.
    */
-  async deafen(host: number, cables: readonly Cable[] = CABLES): Promise<void> {
+  async deafen(host: number, cables = this.#cables): Promise<void> {
     await this.#onBridge(cables.map(cable => `${this.#delivery(cable, host, 'off')} fdb_flush`))
   }
 
-  async undeafen(host: number, cables: readonly Cable[] = CABLES): Promise<void> {
+  async undeafen(host: number, cables = this.#cables): Promise<void> {
     await this.#onBridge(cables.map(cable => this.#delivery(cable, host, 'on')))
+  }
+
+  /** Lets no packet pass between these hosts, not even ARP. Each still reaches all others. An empty list heals. */
+  async separate(hosts: readonly number[]): Promise<void> {
+    await this.#onBridge(
+      this.#hosts.flatMap(host =>
+        this.#cables.map(
+          cable =>
+            `ip link set ${cable}${host} type bridge_slave isolated ${hosts.includes(host) ? 'on' : 'off'}`,
+        ),
+      ),
+    )
+  }
+
+  /** The hardware address of a host's cable `data`. */
+  mac(host: number): string {
+    return macOf('data', host)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -145,15 +167,21 @@ export class Hosts implements TierHosts {
   async #lay(): Promise<void> {
     await this.#onBridge([
       'ip link set lo up',
-      'echo 0 > /proc/sys/net/bridge/bridge-nf-call-iptables 2>/dev/null || true', // the file is absent without br_netfilter
+      // The files are absent without br_netfilter.
+      'for file in /proc/sys/net/bridge/bridge-nf-call-*; do [ ! -w "$file" ] || echo 0 > "$file"; done',
       ...BRIDGES.map(bridge => `ip link add ${bridge} up type bridge forward_delay 0 mcast_snooping 0`),
       ...this.#hosts.flatMap(host => this.#hostLines(host)),
     ])
     const pair = ['type', 'veth', 'peer', 'name', 'test', 'netns', String(this.#namespace.pid)]
     await run(programPath('ip'), ['link', 'add', this.clientCable, ...pair])
-    await this.#onBridge(['ip link set test master client up'])
+    await this.#onBridge([`ip link set test master ${this.#sites === 'lan' ? 'data' : 'client'} up`])
     await run(programPath('ip'), ['addr', 'add', `${this.siteIpOf(254)}/24`, 'dev', this.clientCable])
     await run(programPath('ip'), ['link', 'set', this.clientCable, 'up'])
+    if (this.#sites === 'lan')
+      await run('sh', [
+        '-c',
+        withIpv6(`${programPath('ip')} addr add ${this.ip6(254)}/64 dev ${this.clientCable} nodad`),
+      ])
   }
 
   /**
@@ -167,7 +195,18 @@ export class Hosts implements TierHosts {
         `ip link add ${bridge}${host} type veth peer name ${bridge} address ${macOf(bridge, host)} netns ${net}`,
         `ip link set ${bridge}${host} master ${bridge} up`,
       ]),
-      this.#withinHost(host, this.#insideLines(host)),
+      this.#withinHost(host, [
+        'echo 1 > /proc/sys/net/ipv4/tcp_orphan_retries', // or connections of killed processes keep the network for minutes
+        ...(this.#sites === 'lan' ? this.#lanLines(host) : this.#insideLines(host)),
+      ]),
+    ]
+  }
+
+  #lanLines(host: number): string[] {
+    return [
+      'ip link set data up',
+      `ip addr add ${this.ip(host)}/24 dev data`,
+      withIpv6(`ip addr add ${this.ip6(host)}/64 dev data nodad`),
     ]
   }
 
@@ -179,11 +218,10 @@ export class Hosts implements TierHosts {
     const neighbours = this.#hosts.filter(other => other !== host)
     return [
       'echo 0 > /proc/sys/net/ipv4/conf/all/rp_filter', // gossip arrives on one interface, and answers leave on another
-      'echo 1 > /proc/sys/net/ipv4/tcp_orphan_retries', // or connections of killed processes keep the network for minutes
       ...CABLES.map(
         cable => `echo 0 > /proc/sys/net/ipv4/conf/${cable}/rp_filter && ip link set ${cable} up`,
       ),
-      ...(this.#sites.includes(host)
+      ...(this.#bridgesOf(host).includes('client')
         ? [`ip addr add ${this.siteIpOf(host)}/24 dev client`, 'ip link set client up']
         : []),
       `ip addr add ${this.ip(host)}/24 dev data`,
@@ -201,7 +239,11 @@ export class Hosts implements TierHosts {
   }
 
   #bridgesOf(host: number): readonly Bridge[] {
-    return this.#sites.includes(host) ? BRIDGES : CABLES
+    return this.#sites !== 'lan' && this.#sites.includes(host) ? BRIDGES : this.#cables
+  }
+
+  get #cables(): readonly Cable[] {
+    return this.#sites === 'lan' ? ['data'] : CABLES
   }
 
   #delivery(cable: Cable, host: number, to: 'on' | 'off'): string {
@@ -225,6 +267,11 @@ export class Hosts implements TierHosts {
   async #onBridge(lines: readonly string[]): Promise<void> {
     await this.#namespace.exec('sh', '-euc', lines.join('\n'))
   }
+}
+
+/** A line for the shell that does nothing on a machine without IPv6. */
+function withIpv6(line: string): string {
+  return `if grep -qs 0 /proc/sys/net/ipv6/conf/default/disable_ipv6; then ${line}; fi`
 }
 
 /** A locally administered address for each cable and host. */

@@ -25,8 +25,8 @@ export class Machines implements TierHosts {
   }
 
   /** @param hosts their numbers, as for `Hosts.open`. All have power at first */
-  static async open(hosts: readonly number[]): Promise<Machines> {
-    const machines = new Machines(await Hosts.open(hosts, hosts))
+  static async open(hosts: readonly number[], network?: 'lan'): Promise<Machines> {
+    const machines = new Machines(await Hosts.open(hosts, network ?? hosts))
     try {
       for (const host of hosts) await machines.#start(host)
     } catch (failure) {

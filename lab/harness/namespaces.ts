@@ -42,6 +42,14 @@ export function freshNumber(): number {
   return worker * 64 + (used++ % 64)
 }
 
+/** A process, with the pids that it has in its namespace. */
+export interface Listed {
+  readonly pid: number
+  readonly parent: number
+  /** Empty for a process that has ended, but is not reaped yet. */
+  readonly argv: readonly string[]
+}
+
 interface NamespaceOptions {
   /** Adds a network namespace, which is empty. */
   readonly ownNetwork?: boolean
@@ -106,14 +114,16 @@ export class Namespace implements AsyncDisposable {
     await this.exec('sh', '-c', 'kill -CONT -1')
   }
 
-  /** The arguments of each process, also of those in containers. */
-  commandLines(): string[][] {
+  /** All processes, also those in containers. */
+  list(): Listed[] {
     const proc = `/proc/${this.pid}/root/proc`
     return readdirSync(proc)
       .filter(name => /^\d+$/.test(name))
       .flatMap(pid => {
         try {
-          return [readFileSync(`${proc}/${pid}/cmdline`, 'utf8').split('\0').slice(0, -1)]
+          const status = readFileSync(`${proc}/${pid}/status`, 'utf8')
+          const argv = readFileSync(`${proc}/${pid}/cmdline`, 'utf8').split('\0').slice(0, -1)
+          return [{ pid: Number(pid), parent: Number(/^PPid:\s*(\d+)/m.exec(status)?.[1]), argv }]
         } catch {
           return [] // the process has ended
         }

@@ -1,12 +1,8 @@
 /** The tier of `muster prove scale`: machines that share the replicas of one service. */
 import { randomBytes } from 'node:crypto'
-import { copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { HostEngines } from './host-engines.ts'
+import { type Machine, MachineTier } from './machine-tier.ts'
 import { Machines } from './machines.ts'
-import type { TestProcess } from './test-process.ts'
-import { Tier, type TierAgent } from './tier.ts'
 
 export interface ScaleTierConfig {
   /** The number of hosts that have the service `web`. */
@@ -25,29 +21,16 @@ export interface ScaleTierConfig {
   readonly pool?: object
 }
 
-/** A machine with an agent. */
-export interface Machine {
-  readonly name: string
-  readonly host: number
-  /** The agent of the last boot. */
-  agent: TierAgent
-}
-
 /** Real agents with a ring key, and real HAProxy. Needs root, as `Hosts` does. */
-export class ScaleTier extends Tier {
-  readonly machines: Machines
+export class ScaleTier extends MachineTier {
   /** The machines that have the service: `host-1`, `host-2` … */
   readonly hosts: Machine[] = []
-  readonly balancers: Machine[] = []
   readonly #config: ScaleTierConfig
   readonly #engines: HostEngines | undefined
   readonly #ringKey = randomBytes(32).toString('base64')
-  readonly #started: TestProcess[] = []
-  readonly #boots: Promise<void>[] = []
 
   private constructor(machines: Machines, config: ScaleTierConfig) {
     super(machines)
-    this.machines = machines
     this.#config = config
     this.webapp = config.webapp ?? this.webapp
     this.#engines = config.containers === true ? new HostEngines(this) : undefined
@@ -65,18 +48,6 @@ export class ScaleTier extends Tier {
     return tier
   }
 
-  /** Appends the output of each program to `NAME.log`. */
-  override run(
-    name: string,
-    command: readonly string[],
-    env: Record<string, string> = {},
-    host = 1,
-  ): TestProcess {
-    const started = super.run(name, command, env, host, join(this.directory, `${name}.log`))
-    this.#started.push(started)
-    return started
-  }
-
   siteOf({ host }: Pick<Machine, 'host'>): string {
     return `http://${this.machines.network.siteIpOf(host)}:${this.ports.site}/`
   }
@@ -84,8 +55,9 @@ export class ScaleTier extends Tier {
   /** Counts the processes of the application on a machine, in containers or not. Asks no agent. */
   replicasOn({ host }: Machine): number {
     if (!this.machines.hasPower(host)) return 0
-    const all = this.machines.processes(host).commandLines()
-    return all.filter(([program, script]) => program === this.node && script === this.webapp).length
+    const all = this.machines.processes(host).list()
+    return all.filter(({ argv: [program, script] }) => program === this.node && script === this.webapp)
+      .length
   }
 
   /** Asks a machine's Docker engine how many containers run. Undefined without an engine. */
@@ -93,70 +65,17 @@ export class ScaleTier extends Tier {
     return await this.#engines?.containers(host)
   }
 
-  /** Kills all processes of a machine. No other machine gets a packet that says so. */
-  async cutPower({ host }: Machine): Promise<void> {
-    await this.machines.cutPower(host)
-  }
-
-  /** Sends SIGTERM to the agent, as systemd does, and cuts the power when the agent has ended. */
-  async shutDown(machine: Machine): Promise<void> {
-    await this.signal(machine.name, 'TERM', machine.host)
-    await machine.agent.process.exited
-    await this.cutPower(machine)
-  }
-
-  /** Boots a machine without power, and starts its agent. Its disk is as it was. */
-  async boot(machine: Machine): Promise<void> {
-    const booted = this.#boot(machine)
-    this.#boots.push(booted)
-    await booted
-  }
-
-  /** Stops all processes of a machine. Its kernel still accepts connections. */
-  async freeze({ host }: Machine): Promise<void> {
-    await this.machines.processes(host).freeze()
-  }
-
-  async thaw({ host }: Machine): Promise<void> {
-    await this.machines.processes(host).thaw()
-    for (const { child } of this.#started) child.kill('SIGCONT') // nsenter stops when its child stops
-  }
-
-  /** Runs a command of `muster` on a machine. @throws when it fails */
-  async askOn({ host, agent }: Machine, ...args: string[]): Promise<void> {
-    const command = this.spawn([this.node, this.program, ...args, '--socket', agent.socket], {}, host)
-    if ((await command.exited) !== 0)
-      throw new Error(`muster ${args.join(' ')} has failed: ${command.output.trim()}`)
-  }
-
-  /** Copies the logs of agents, engines and HAProxy to a directory that outlives the tier. @returns the directory */
-  keepLogs(): string {
-    const kept = mkdtempSync(join(tmpdir(), 'muster-prove-logs-'))
-    const logs = readdirSync(this.directory).filter(name => name.endsWith('.log'))
-    for (const name of logs) copyFileSync(join(this.directory, name), join(kept, name))
-    for (const { name, agent } of this.balancers) {
-      const log = join(agent.directory, 's/services/haproxy.log')
-      if (existsSync(log)) copyFileSync(log, join(kept, `${name}-haproxy.log`))
-    }
-    return kept
-  }
-
   override executed(): string[] {
     return this.#engines?.executed() ?? super.executed()
   }
 
   override async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.allSettled(this.#boots) // or a machine would start after the end
     await super[Symbol.asyncDispose]()
     this.#engines?.[Symbol.dispose]()
   }
 
-  async #boot(machine: Machine): Promise<void> {
-    const { name, host, agent } = machine
-    rmSync(join(agent.directory, 'r'), { recursive: true, force: true }) // a real host has it in /run
-    await this.machines.boot(host)
-    if (this.hosts.includes(machine)) await this.#engines?.start(host)
-    machine.agent = this.startAgain(name, host)
+  protected override async beforeAgent(machine: Machine): Promise<void> {
+    if (this.hosts.includes(machine)) await this.#engines?.start(machine.host)
   }
 
   async #startAll(): Promise<void> {

@@ -1,6 +1,7 @@
 /** The acts of `muster prove scale`. */
 import { type Clock, sleep } from '../../../src/base/index.ts'
-import type { Machine, ScaleTier } from '../../harness/scale-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import type { ScaleTier } from '../../harness/scale-tier.ts'
 import type { Load } from '../../load/index.ts'
 import type { Trouble } from '../options.ts'
 import { inTrafficOn } from './census.ts'

@@ -4,7 +4,7 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { parseStatistics, statRows } from '../../../src/haproxy/runtime/statistics.ts'
-import type { Machine } from '../../harness/scale-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
 
 const ANSWER_MS_MAX = 10_000
 

@@ -1,6 +1,7 @@
 /** Watches the number of replicas during an act, until it is right and stays so. */
 import { type Clock, messageOf, sleep } from '../../../src/base/index.ts'
-import type { Machine, ScaleTier } from '../../harness/scale-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import type { ScaleTier } from '../../harness/scale-tier.ts'
 import { type Change, changesIn, inTrafficOn, logOf } from './census.ts'
 
 /** The promise that must hold during an act, and after it. */

@@ -1,0 +1,235 @@
+/** The tier of `muster prove address`: balancers that share addresses, and web servers, in one LAN. */
+import { execFile } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { isIPv6 } from 'node:net'
+import { basename } from 'node:path'
+import { type Machine, MachineTier } from './machine-tier.ts'
+import { Machines } from './machines.ts'
+import { PLAIN_WEBAPP, programPath } from './programs.ts'
+import { type MusterConfig, PATIENT_CHECK, readyIn } from './tier.ts'
+import { eventually, until } from './wait.ts'
+
+/** The balancers are the hosts 1, 2 …, and the servers begin here. */
+const FIRST_SERVER = 11
+const FIRST_SHARED = 50
+/** Before the table of a planned move, which has -310. */
+const CUT_PRIORITY = -400
+
+export interface AddressTierConfig {
+  /** Default: 2. */
+  readonly balancers?: number
+  /** Default: 1. */
+  readonly servers?: number
+  /** The family of each shared address. Default: one of IPv4. Empty: no `balancer.address`. */
+  readonly families?: readonly (4 | 6)[]
+  /** More settings of each balancer. They replace the keys of the same name in each section. */
+  readonly settings?: (tier: AddressTier, name: string) => MusterConfig
+  /** More variables for the balancers' agents. */
+  readonly env?: Readonly<Record<string, string>>
+  /** The application. Default: `PLAIN_WEBAPP`. */
+  readonly webapp?: string
+}
+
+/** The processes of a balancer that can be killed. `keepalived` is both its parent and its child. */
+export type Victim = 'haproxy' | 'agent' | 'keepalived' | 'keepalived-parent' | 'keepalived-child'
+
+/**
+ * Real agents with both keys, HAProxy and keepalived. The balancers are `lb-1`, `lb-2` …, and the
+ * servers `web-1` …, in pool `web`. Each has the interface `data`. Needs root, as `Hosts` does.
+ */
+export class AddressTier extends MachineTier {
+  readonly servers: Machine[] = []
+  /** The shared addresses. */
+  readonly addresses: readonly string[]
+  readonly ringKey = randomBytes(32).toString('base64')
+  readonly balancerKey = randomBytes(32).toString('base64')
+  readonly #config: AddressTierConfig
+
+  private constructor(machines: Machines, config: AddressTierConfig) {
+    super(machines)
+    this.#config = config
+    this.webapp = config.webapp ?? PLAIN_WEBAPP
+    this.addresses = (config.families ?? [4]).map((family, index) =>
+      machines.network[family === 4 ? 'ip' : 'ip6'](FIRST_SHARED + index),
+    )
+  }
+
+  /** Lays the network, and starts no agent. */
+  static async lay(config: AddressTierConfig = {}): Promise<AddressTier> {
+    const { balancers, servers } = hostsOf(config)
+    return new AddressTier(await Machines.open([...balancers, ...servers], 'lan'), config)
+  }
+
+  /** Starts all agents, and does not wait for them. */
+  static async start(config: AddressTierConfig = {}): Promise<AddressTier> {
+    const tier = await AddressTier.lay(config)
+    const { balancers, servers } = hostsOf(config)
+    for (const _ of balancers) tier.addBalancer()
+    for (const _ of servers) tier.addServer()
+    return tier
+  }
+
+  /** Starts the agent of the next balancer that `lay` has made room for. */
+  addBalancer(): Machine {
+    const host = this.balancers.length + 1
+    const name = `lb-${host}`
+    const more = this.#config.settings?.(this, name) ?? {}
+    const agent = this.muster(name, host, {
+      ...more,
+      cluster: { ...this.#cluster(), balancer_key: this.balancerKey, ...more.cluster },
+      balancer: {
+        address: this.addresses,
+        frontends: { http: { bind: `:${this.ports.site}`, pool: 'web' } },
+        pools: { web: { check: PATIENT_CHECK } },
+        ...more.balancer,
+      },
+    })
+    const machine = { name, host, agent }
+    this.balancers.push(machine)
+    return machine
+  }
+
+  /** Starts the agent of the next server that `lay` has made room for. */
+  addServer(): Machine {
+    const host = FIRST_SERVER + this.servers.length
+    const name = `web-${this.servers.length + 1}`
+    const machine = { name, host, agent: this.backend(name, host, { cluster: this.#cluster() }) }
+    this.servers.push(machine)
+    return machine
+  }
+
+  override startAgain(name: string, host: number, env: Record<string, string> = {}) {
+    return super.startAgain(name, host, { ...(host < FIRST_SERVER && this.#config.env), ...env })
+  }
+
+  /** The first shared address. */
+  get address(): string {
+    return this.addresses[0] as string
+  }
+
+  override get site(): string {
+    return this.siteAt(this.address)
+  }
+
+  /** @param ip a shared address, or a balancer's own */
+  siteAt(ip: string): string {
+    return `http://${isIPv6(ip) ? `[${ip}]` : ip}:${this.ports.site}/`
+  }
+
+  /** The balancers with power that have the address on their interface. Asks the kernel, and no agent. */
+  async holders(ip = this.address): Promise<Machine[]> {
+    const running = this.balancers.filter(({ host }) => this.machines.hasPower(host))
+    const shown = await Promise.all(
+      running.map(({ host }) => this.machines.network.exec(host, 'ip', 'addr', 'show', 'dev', 'data')),
+    )
+    return running.filter((_, index) => shown[index]?.includes(` ${ip}/`))
+  }
+
+  /** Waits until exactly one balancer has the address. @param former must not be that balancer */
+  async untilHolder(ip = this.address, former?: Machine): Promise<Machine> {
+    const [name] = await eventually(
+      async () => (await this.holders(ip)).map(holder => holder.name),
+      names => names.length === 1 && names[0] !== former?.name,
+    )
+    return this.balancers.find(balancer => balancer.name === name) as Machine
+  }
+
+  /** Waits until each balancer with power sends requests to all servers. */
+  async untilServing(): Promise<void> {
+    for (const { name, host, agent } of this.balancers)
+      if (this.machines.hasPower(host))
+        await until(
+          async () => (await readyIn(agent)).length === this.servers.length,
+          `${name} has all servers`,
+        )
+  }
+
+  /** Asks by ARP, as a client, for one second. @returns the names of the balancers that answer, sorted; for a stranger, the hardware address */
+  async arping(ip = this.address): Promise<string[]> {
+    const { network } = this.machines
+    const argv = ['-b', '-w', '1', '-I', network.clientCable, ip]
+    const program = programPath('arping')
+    const output = await new Promise<string>(done => execFile(program, argv, (_, text) => done(text)))
+    const macs = new Set(output.toLowerCase().match(/(?<=\[)[\da-f:]{17}/g))
+    return [...macs]
+      .map(mac => this.balancers.find(({ host }) => network.mac(host) === mac)?.name ?? mac)
+      .sort()
+  }
+
+  /** The pids of a balancer's processes, in its own namespace. */
+  pidsOf({ host }: Machine, victim: Victim): number[] {
+    const all = this.machines.processes(host).list()
+    if (victim === 'agent')
+      return all
+        .filter(({ argv }) => argv[1] === this.program && argv[2] === 'agent')
+        .map(({ pid }) => pid)
+    const [program, part] = victim.split('-')
+    const family = all.filter(({ argv: [path = ''] }) => basename(path) === program)
+    const isChild = (parent: number) => family.some(({ pid }) => pid === parent)
+    return family
+      .filter(({ parent }) => part === undefined || isChild(parent) === (part === 'child'))
+      .map(({ pid }) => pid)
+  }
+
+  /** Nothing starts a killed agent again: call `startAgain`. @throws if the victim does not run */
+  async kill(machine: Machine, victim: Victim, signal = 'KILL'): Promise<void> {
+    const pids = this.pidsOf(machine, victim).join(' ')
+    if (pids === '') throw new Error(`${victim} does not run on ${machine.name}`)
+    // Stopped first, so that none of them sees the death of another.
+    const stop = signal === 'KILL' ? `kill -s STOP ${pids};` : ''
+    await this.machines
+      .processes(machine.host)
+      .exec('sh', '-c', `${stop} kill -s ${signal} ${pids}; true`)
+  }
+
+  /** Drops the VRRP packets that arrive at these balancers, until `heal` or their next boot. */
+  async cutVrrp(at: readonly Machine[] = this.balancers): Promise<void> {
+    await Promise.all(at.map(balancer => this.#drop(balancer, 'meta l4proto 112')))
+  }
+
+  /** Drops all that a balancer gets from the servers' machines, until `heal` or its next boot. */
+  async cutServers(balancer: Machine): Promise<void> {
+    await this.#drop(
+      balancer,
+      `ip saddr { ${this.servers.map(({ host }) => this.ip(host)).join(', ')} }`,
+    )
+  }
+
+  /** Lets no packet pass between the balancers, until `heal`. Clients and servers still reach all of them. */
+  async cutBalancers(): Promise<void> {
+    await this.machines.network.separate(this.balancers.map(({ host }) => host))
+  }
+
+  /** Ends all cuts. */
+  async heal(): Promise<void> {
+    const { network } = this.machines
+    await Promise.all([
+      network.separate([]),
+      ...this.balancers.map(({ host }) =>
+        network.exec(host, programPath('nft'), 'add table inet cut; delete table inet cut'),
+      ),
+    ])
+  }
+
+  async #drop({ host }: Machine, match: string): Promise<void> {
+    const rules = [
+      'add table inet cut',
+      `add chain inet cut arriving { type filter hook prerouting priority ${CUT_PRIORITY}; }`,
+      `add rule inet cut arriving ${match} drop`,
+    ]
+    await this.machines.network.exec(host, programPath('nft'), rules.join('; '))
+  }
+
+  #cluster(): object {
+    const { balancers, servers } = hostsOf(this.#config)
+    return { encrypt: this.ringKey, join: [...balancers, ...servers].map(host => this.gossip(host)) }
+  }
+}
+
+function hostsOf({
+  balancers = 2,
+  servers = 1,
+}: AddressTierConfig): Record<'balancers' | 'servers', number[]> {
+  const from = (first: number, length: number) => Array.from({ length }, (_, index) => first + index)
+  return { balancers: from(1, balancers), servers: from(FIRST_SERVER, servers) }
+}

@@ -1,0 +1,105 @@
+/** What the tiers on machines with a power switch have in common. */
+import { copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Machines } from './machines.ts'
+import type { TestProcess } from './test-process.ts'
+import { Tier, type TierAgent } from './tier.ts'
+
+/** A machine with an agent. */
+export interface Machine {
+  readonly name: string
+  readonly host: number
+  /** The agent of the last boot. */
+  agent: TierAgent
+}
+
+export abstract class MachineTier extends Tier {
+  readonly machines: Machines
+  readonly balancers: Machine[] = []
+  readonly #started: TestProcess[] = []
+  readonly #boots: Promise<void>[] = []
+
+  protected constructor(machines: Machines) {
+    super(machines)
+    this.machines = machines
+  }
+
+  /** Appends the output of each program to `NAME.log`. */
+  override run(
+    name: string,
+    command: readonly string[],
+    env: Record<string, string> = {},
+    host = 1,
+  ): TestProcess {
+    const started = super.run(name, command, env, host, join(this.directory, `${name}.log`))
+    this.#started.push(started)
+    return started
+  }
+
+  /** Kills all processes of a machine. No other machine gets a packet that says so. */
+  async cutPower({ host }: Machine): Promise<void> {
+    await this.machines.cutPower(host)
+  }
+
+  /** Sends SIGTERM to the agent, as systemd does, and cuts the power when the agent has ended. */
+  async shutDown(machine: Machine): Promise<void> {
+    await this.signal(machine.name, 'TERM', machine.host)
+    await machine.agent.process.exited
+    await this.cutPower(machine)
+  }
+
+  /** Boots a machine without power, and starts its agent. Its disk is as it was. */
+  async boot(machine: Machine): Promise<void> {
+    const booted = this.#boot(machine)
+    this.#boots.push(booted)
+    await booted
+  }
+
+  /** Stops all processes of a machine. Its kernel still accepts connections. */
+  async freeze({ host }: Machine): Promise<void> {
+    await this.machines.processes(host).freeze()
+  }
+
+  async thaw({ host }: Machine): Promise<void> {
+    await this.machines.processes(host).thaw()
+    for (const { child } of this.#started) child.kill('SIGCONT') // nsenter stops when its child stops
+  }
+
+  /** Runs a command of `muster` on a machine. @returns its output. @throws when it fails */
+  async askOn({ host, agent }: Machine, ...args: string[]): Promise<string> {
+    const command = this.spawn([this.node, this.program, ...args, '--socket', agent.socket], {}, host)
+    if ((await command.exited) !== 0)
+      throw new Error(`muster ${args.join(' ')} has failed: ${command.output.trim()}`)
+    return command.output.trim()
+  }
+
+  /** Copies the logs of agents, engines, HAProxy and keepalived to a directory that outlives the tier. @returns the directory */
+  keepLogs(): string {
+    const kept = mkdtempSync(join(tmpdir(), 'muster-prove-logs-'))
+    const logs = readdirSync(this.directory).filter(name => name.endsWith('.log'))
+    for (const name of logs) copyFileSync(join(this.directory, name), join(kept, name))
+    for (const { name, agent } of this.balancers)
+      for (const service of ['haproxy', 'keepalived']) {
+        const log = join(agent.directory, `s/services/${service}.log`)
+        if (existsSync(log)) copyFileSync(log, join(kept, `${name}-${service}.log`))
+      }
+    return kept
+  }
+
+  override async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.allSettled(this.#boots) // or a machine would start after the end
+    await super[Symbol.asyncDispose]()
+  }
+
+  /** Prepares a machine that has just booted. */
+  protected async beforeAgent(_machine: Machine): Promise<void> {}
+
+  async #boot(machine: Machine): Promise<void> {
+    const { name, host, agent } = machine
+    rmSync(join(agent.directory, 'r'), { recursive: true, force: true }) // a real host has it in /run
+    await this.machines.boot(host)
+    await this.beforeAgent(machine)
+    machine.agent = this.startAgain(name, host)
+  }
+}
