@@ -3,6 +3,7 @@ import type { AgentConfig } from '../config/index.ts'
 import type { Agent } from './agent.ts'
 import { Components } from './component.ts'
 import { shareAddresses } from './components/address.ts'
+import { manageAddresses } from './components/address-commands.ts'
 import { checkBalancer, renewCertificates, startBalancer } from './components/balancer.ts'
 import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
 import type { AgentDeps } from './components/context.ts'
@@ -71,7 +72,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const providers = await startProviders(node, [docker])
   const balancer = await startBalancer(node, { dashboard, providers })
   const { balancing } = balancer
-  await shareAddresses(node, balancing)
+  const addresses = await shareAddresses(node, balancing)
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)
@@ -87,13 +88,14 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     overrides,
   })
   const drains = manageDrains(node, balancing)
+  manageAddresses(node, addresses)
   const deploys = await manageDeploys(node)
   const scaling = await scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
   await callOrchestrators(node, { balancing, scaling, overrides })
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring })
   const overview = showReplicas(node, { overrides, scaling, scheduler })
-  await startDiagnostics(node, { ...balancer, configuring, drains, deploys, overview })
+  await startDiagnostics(node, { ...balancer, addresses, configuring, drains, deploys, overview })
   await listenForRpc(node, agent)
   components.openApi(node)
 

@@ -40,6 +40,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     scaled.length === 0
       ? undefined
       : scaled.map(({ name, pool, release }) => ({ name, pool, hasRelease: release !== undefined }))
+  const addresses = sources.addresses()
   return {
     node,
     pid,
@@ -51,6 +52,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     warnings,
     findings,
     balancer,
+    addresses: addresses.length === 0 ? undefined : addresses,
   }
 }
 

@@ -24,7 +24,8 @@ export function auditRecord(
   { status, body }: RawAnswer,
 ): AuditRecord {
   const node = query.get('node')
-  const words = [verb, query.get('server') ?? query.get('service'), flag, node && `--on ${node}`]
+  const subject = query.get('server') ?? query.get('service') ?? query.get('to')
+  const words = [verb, subject, flag, node && `--on ${node}`]
   const command = words
     .filter(Boolean)
     .join(' ')

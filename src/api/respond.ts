@@ -1,5 +1,6 @@
 import type * as z from 'zod'
 import { hasCode, type Log, messageOf, MusterError } from '../base/index.ts'
+import type { AddressList } from './answers/index.ts'
 import type { ApiBackend, RawAnswer, Sender } from './endpoints.ts'
 import { ApiResponseError, NotFoundError, RefusedError } from './errors.ts'
 import type { Route } from './route.ts'
@@ -52,6 +53,16 @@ export async function respond(
   }
 }
 
+/**
+ * Returns the addresses in the answer of another agent.
+ * @throws ApiResponseError if that agent has failed, or its answer is invalid
+ */
+export async function addressesIn({ status, body }: RawAnswer, node: string): Promise<AddressList> {
+  const { data } = (await import('./answers/addresses.ts')).AddressList.safeParse(body)
+  if (data !== undefined) return data
+  throw new ApiResponseError(502, `the agent of ${node} has sent no valid answer (status ${status})`)
+}
+
 export function errorAnswer(status: number, error: string): RawAnswer {
   return { status, body: { error } }
 }
@@ -82,12 +93,15 @@ async function passOn(route: Route, request: Received, node: string, backend: Ap
   query.delete('node')
   const body = route.body && (await request.readBody())
   const answer = await backend.requestFrom(node, { method, path: `${path}?${query.toString()}`, body })
-  return answer.status === 200 ? await checkedForDeploy(route, answer, node) : answer
+  return answer.status === 200 ? await checkedForCommand(route, answer, node) : answer
 }
 
-/** A deploy acts on the answers of other agents. So each must fit its schema, and has no other fields. */
-async function checkedForDeploy(route: Route, answer: RawAnswer, node: string): Promise<RawAnswer> {
-  const schemas: Partial<Record<Route['answer'], z.ZodType>> = await import('./answers/deploy.ts')
+/** Deploys and moves act on the answers of other agents. So each must fit its schema, and has no other fields. */
+async function checkedForCommand(route: Route, answer: RawAnswer, node: string): Promise<RawAnswer> {
+  const schemas: Partial<Record<Route['answer'], z.ZodType>> = {
+    ...(await import('./answers/deploy.ts')),
+    ...(await import('./answers/addresses.ts')),
+  }
   const result = schemas[route.answer]?.safeParse(answer.body)
   if (result === undefined) return answer
   return result.success

@@ -211,6 +211,27 @@ export const ROUTES = {
     answer: 'LeaveAllowed',
   },
 
+  'GET /v1/addresses': {
+    summary: 'Lists the shared addresses. A node that is not a balancer asks the balancers.',
+    rights: ['socket', 'viewer', 'operator', 'ring'],
+    answer: 'AddressList',
+  },
+  'POST /v1/move-address': {
+    summary:
+      'Hands over a shared address that this balancer holds. Does not wait for its open connections.',
+    rights: ['socket', 'operator', 'ring'],
+    query: z.object({
+      address: params.text.describe('The address, as `GET /v1/addresses` writes it.'),
+      to: params.filter.describe('The name of a balancer. Default: the most useful other one.'),
+      yes: params.flag.describe('Goes on even if connections break, or `to` is less useful.'),
+      'dry-run': params.flag.describe('Changes nothing, and only tells where the address would go.'),
+      reason,
+      user,
+    }),
+    answer: 'AddressMoved',
+    audit: { command: ['move-address'], handlerRecords: 'tried' },
+  },
+
   'GET /v1/scale': {
     summary: 'Tells how many replicas the services and pools with `scale` have, where, and why.',
     rights: ['socket', 'viewer', 'operator'],

@@ -84,6 +84,7 @@ const allowedForAgent = (key: Buffer, query = '') =>
 
 // These lists repeat the table on purpose: a right over the network must be given in two places.
 const FOR_VIEWERS = [
+  'GET /v1/addresses',
   'GET /metrics',
   'GET /v1/drains',
   'GET /v1/events',
@@ -102,6 +103,7 @@ const FOR_VIEWERS = [
   'GET /v1/why',
 ]
 const ACTIONS_OF_OPERATORS = [
+  'POST /v1/move-address',
   'DELETE /v1/deploy',
   'DELETE /v1/drain',
   'DELETE /v1/scale',
@@ -110,6 +112,8 @@ const ACTIONS_OF_OPERATORS = [
   'POST /v1/scale',
 ]
 const FOR_AGENTS = [
+  'GET /v1/addresses',
+  'POST /v1/move-address',
   'DELETE /v1/deploy',
   'DELETE /v1/release',
   'GET /v1/deploy',

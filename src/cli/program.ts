@@ -46,6 +46,11 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       load: () => import('./commands/drain.ts'),
     },
     {
+      usage: 'move-address [to]',
+      description: 'hand the shared address to another balancer, without breaking a connection',
+      load: () => import('./commands/move-address.ts'),
+    },
+    {
       usage: 'scale [service] [number]',
       description: 'show how many replicas run and why, or set their number for the whole ring',
       load: () => import('./commands/scale.ts'),

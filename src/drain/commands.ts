@@ -1,10 +1,14 @@
 /**
- * Runs the API's drain commands, and the check before a leave. Writes the outcomes to the
+ * Runs the API's drain commands, moves of addresses, and the check before a leave. Writes the outcomes to the
  * journal.
  */
 import { type Handlers, RefusedError } from '../api/index.ts'
 import { type Clock, type Log, messageOf } from '../base/index.ts'
+import type { Peers } from '../cluster/index.ts'
 import type { Journal } from '../journal/index.ts'
+import type { Engine } from '../serf/index.ts'
+import type { SharedAddresses } from '../vip/index.ts'
+import { askForAddresses, moveAddress } from './address-moves.ts'
 import type { BalancerForDrains } from './pool-answers.ts'
 import type { DrainRequest, OperatorDrains } from './operator-drains.ts'
 
@@ -39,8 +43,35 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
   }
 }
 
+interface AddressDeps extends Pick<CommandDeps, 'node' | 'clock' | 'journal'> {
+  readonly serf: Engine
+  readonly peers: Peers
+  /** Undefined if this node is not a balancer. */
+  readonly addresses: SharedAddresses | undefined
+}
+
+/** Returns the API's handlers for shared addresses. */
+export function addressCommands(deps: AddressDeps): Partial<Handlers> {
+  const { node, serf, peers, addresses } = deps
+  return {
+    // A question of another agent is never passed on, so it cannot go round.
+    'GET /v1/addresses': (_request, sender) => {
+      const own = addresses?.status() ?? []
+      return own.length > 0 || sender.ip !== undefined
+        ? { addresses: own }
+        : askForAddresses(serf, peers)
+    },
+    'POST /v1/move-address': request => {
+      const { address, to, yes, user, reason } = request
+      const move = () => moveAddress(node, addresses, request)
+      const words = ['move-address', to, '--address', address, yes && '--yes'].filter(Boolean)
+      return request['dry-run'] ? move() : runAndRecord(deps, words.join(' '), { user, reason }, move)
+    },
+  }
+}
+
 async function runAndRecord<T>(
-  { journal, clock }: CommandDeps,
+  { journal, clock }: Pick<CommandDeps, 'journal' | 'clock'>,
   command: string,
   { server, pool, user = 'operator', reason, force = false }: Partial<DrainRequest>,
   run: () => Promise<T>,

@@ -1,10 +1,11 @@
 /**
  * drain: takes servers out of traffic, by agreement with all balancers. A service is drained before
- * it stops. An operator can drain a server or a host. A pool keeps its minimum, whoever acts.
+ * it stops. An operator can drain a server or a host, and move a shared address.
+ * A pool keeps its minimum, whoever acts.
  */
 export { BalancerDrains } from './balancer-drains.ts'
 export type { BalancerForDrains } from './pool-answers.ts'
-export { drainCommands } from './commands.ts'
+export { addressCommands, drainCommands } from './commands.ts'
 export { DrainsFile } from './drivers/drains-file.ts'
 export { type DrainCourse, LeavingServices } from './leaving-services.ts'
 export { OperatorDrains } from './operator-drains.ts'

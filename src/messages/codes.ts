@@ -5,6 +5,15 @@ import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
 import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
 import type { Cause } from '../placement/index.ts'
+import type { AddressProblem, Move, MoveRefusal } from '../vip/index.ts'
+
+/** Has a sentence for each code in the field `Key`. A function gets the fields of its own code. */
+export type Sentences<Message extends Record<Key, string>, Key extends string> = {
+  readonly [Code in Message[Key]]: string | ((message: Message & Record<Key, Code>) => string)
+}
+
+/** A problem or a move of a shared address. */
+export type AddressMessage = AddressProblem | MoveRefusal | (Move & { readonly code: 'vip-moved' })
 
 /** A setting has an address that this host has lost. */
 export interface AddressWarning {
@@ -17,6 +26,7 @@ export interface AddressWarning {
 /** Any message that has a field `code`. */
 export type CodedMessage =
   | Reason
+  | AddressMessage
   | Rollout
   | ScaleReason
   | ServiceReason

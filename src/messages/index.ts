@@ -4,6 +4,7 @@
  *
  * To add a message: write its code and fields into `codes.ts`. The compiler then asks for its sentence in `sentences.ts`.
  */
+export { addressBalancerText, connectionsText } from './addresses.ts'
 export {
   type AddressWarning,
   type BalancerProblem,

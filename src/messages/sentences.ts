@@ -4,14 +4,10 @@
  */
 import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
 import type { GuardReport } from '../pool/index.ts'
-import type { CodedMessage, TrafficNeed } from './codes.ts'
+import { ADDRESS_SENTENCES } from './addresses.ts'
+import type { CodedMessage, Sentences, TrafficNeed } from './codes.ts'
 import { age, count, ifKnown, quoteLine, say, share, utc } from './text.ts'
 import type { Cause } from '../placement/index.ts'
-
-/** Has a sentence for each code in the field `Key`. A function gets the fields of its own code. */
-type Sentences<Message extends Record<Key, string>, Key extends string> = {
-  readonly [Code in Message[Key]]: string | ((message: Message & Record<Key, Code>) => string)
-}
 
 const OTHER_KEY =
   'uses a ring key that this node does not have. All hosts need the same key. To compare: muster keys --list. On the wrong host, write the right one at `encrypt` in muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), then restart its agent'
@@ -20,6 +16,8 @@ const MAKE_KEY =
 
 /** Explains the states of servers and services, refused drains, and warnings. */
 export const REASONS: Sentences<CodedMessage, 'code'> = {
+  ...ADDRESS_SENTENCES,
+
   new: 'new',
   announced: 'announced ready',
   alive: "alive; in traffic while HAProxy's checks pass",

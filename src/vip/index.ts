@@ -9,5 +9,7 @@ export {
   type Move,
   type MoveRefusal,
   MoveRefusedError,
+  type Obstacle,
   type SharedAddresses,
+  type Usefulness,
 } from './status.ts'

@@ -11,6 +11,7 @@ import {
 } from '../../diagnostics/index.ts'
 import type { OperatorDrains } from '../../drain/index.ts'
 import { type Overview, requireReplicas } from '../../scaling/index.ts'
+import type { SharedAddresses } from '../../vip/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { historyOf } from '../journal/journal-api.ts'
 import { statusOf } from '../status.ts'
@@ -18,6 +19,7 @@ import type { BalancerParts } from './balancer.ts'
 import type { NodeContext } from './context.ts'
 
 interface DiagnosedParts extends BalancerParts {
+  readonly addresses: SharedAddresses | undefined
   readonly configuring: Configuring
   readonly drains: OperatorDrains
   readonly deploys: ReportedDeploys
@@ -57,6 +59,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts): Sources {
     peers: node.peers,
     journal,
     balancer: balancing,
+    addresses: () => parts.addresses?.status() ?? [],
     others: new OtherAgents(node),
     overview: parts.overview,
     hasJoinList: config.cluster.join.length > 0,

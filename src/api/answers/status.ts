@@ -1,4 +1,5 @@
 import * as z from 'zod'
+import { AddressReport } from './addresses.ts'
 import { CertificateReport } from './certificates.ts'
 import { boolean, type Infer, integer, number, text, texts, Why } from './common.ts'
 import { ScaleReport } from './scale.ts'
@@ -97,6 +98,7 @@ export const AgentStatus = z.object({
     .describe('The services of this host that have `scale`, also if it runs none of their replicas.'),
   scale: z.array(ScaleReport).optional().describe('All services and pools with `scale` in the ring.'),
   balancer: BalancerReport.optional().describe('Only on balancers.'),
+  addresses: z.array(AddressReport).optional().describe('Only on balancers that share addresses.'),
   warnings: texts.optional(),
   findings: z
     .array(FindingReport)

@@ -9,6 +9,7 @@ import type { BalancerDrains } from '../../drain/index.ts'
 import type { Balancer, BalancerStatus, ServerStatistics } from '../../haproxy/index.ts'
 import type { TrafficMeter } from '../traffic/traffic-meter.ts'
 import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/index.ts'
+import type { AddressStatus } from '../../vip/index.ts'
 import type { OtherAgents } from './other-agents.ts'
 import type { PeerQueries } from '../../cluster/index.ts'
 
@@ -36,6 +37,8 @@ export interface Sources {
   readonly warnings: () => Warning[]
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>
+  /** The shared addresses. Empty if this node is not a balancer. */
+  readonly addresses: () => readonly AddressStatus[]
   /** Undefined if this node is not a balancer. */
   readonly balancer: BalancerSource | undefined
   /** Returns the error in the configuration files that prevents applying them, if any. */

@@ -91,6 +91,7 @@ function sources(...others: SerfMember[]): Sources {
     },
     certificates: () => [],
     keyWarnings: () => [],
+    addresses: () => [],
     fileProblem: async () => undefined,
   }
 }

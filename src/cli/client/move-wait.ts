@@ -1,0 +1,75 @@
+import { type AddressMoved, apiRequest } from '../../api/index.ts'
+import { messageOf, sleep, systemClock } from '../../base/index.ts'
+import { connectionsText } from '../../messages/index.ts'
+import { printMessage } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+
+/** How far a move is. `returned`: the old holder has the address again. */
+export interface MoveProgress extends AddressMoved {
+  readonly state: 'done' | 'waiting' | 'returned'
+  /** The connections that the old holder still has. Undefined: not known. */
+  readonly connections?: number | undefined
+  /** The state as a sentence. */
+  readonly text: string
+}
+
+const POLL_MS = 250
+/** The age of the oldest connection changes each second. So a line is printed at most this often. */
+const PRINT_MS = 2_000
+
+/**
+ * Prints the progress until the old holders have no connections, the time is up, or `signal` is aborted.
+ * @returns the last progress of each move
+ */
+export async function waitForMoves(
+  socket: string,
+  moves: readonly AddressMoved[],
+  waitMs: number,
+  signal: AbortSignal,
+): Promise<MoveProgress[]> {
+  const deadlineMs = systemClock.nowMs() + waitMs
+  let printAtMs = systemClock.nowMs() + POLL_MS
+  let printed = ''
+  let all = await Promise.all(moves.map(move => progressOf(socket, move, signal)))
+  while (all.some(({ state }) => state === 'waiting') && systemClock.nowMs() < deadlineMs) {
+    const lines = all.filter(({ state }) => state === 'waiting').map(({ text }) => printable(text))
+    if (lines.join() !== printed && systemClock.nowMs() >= printAtMs) {
+      printMessage(lines.join('\n'))
+      printed = lines.join()
+      printAtMs = systemClock.nowMs() + PRINT_MS
+    }
+    await sleep(systemClock, POLL_MS, signal).catch(() => undefined) // Ctrl-C ends the pause
+    const next = await Promise.all(
+      all.map(async move => (move.state === 'waiting' ? progressOf(socket, move, signal) : move)),
+    )
+    if (signal.aborted) break
+    all = next
+  }
+  return all
+}
+
+/** Asks the old holder, because it knows its connections first. */
+async function progressOf(
+  socket: string,
+  { ip, from, to }: AddressMoved,
+  signal: AbortSignal,
+): Promise<MoveProgress> {
+  const progress = (state: MoveProgress['state'], text: string, connections?: number) =>
+    ({ ip, from, to, state, connections, text }) satisfies MoveProgress
+  try {
+    const { addresses } = await apiRequest(socket, 'GET /v1/addresses', { node: from }, signal)
+    const address = addresses.find(shared => shared.ip === ip)
+    const old = address?.balancers.find(({ name }) => name === from)
+    if (address === undefined || old === undefined)
+      return progress('waiting', `${from} does not tell its connections to ${ip}`)
+    if (address.holders.includes(from))
+      return address.holders.length === 1 && address.movingTo === undefined
+        ? progress('returned', `${from} holds ${ip} again; to see why: muster history ${ip}`)
+        : progress('waiting', `${from} still holds ${ip}, too`)
+    return old.isDraining && old.connections !== 0
+      ? progress('waiting', `${from} ${connectionsText(old)} (${ip})`, old.connections)
+      : progress('done', `${from} has no connection to ${ip} left`, 0)
+  } catch (failure) {
+    return progress('waiting', `cannot ask ${from} for its connections: ${messageOf(failure)}`)
+  }
+}

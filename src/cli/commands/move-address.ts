@@ -1,0 +1,137 @@
+import {
+  type AddressMoved,
+  type AddressReport,
+  apiRequest,
+  NotFoundError,
+  RefusedError,
+} from '../../api/index.ts'
+import { ipFromBytes, ipToBytes, parseDuration } from '../../base/index.ts'
+import { joinNames, toSentence } from '../../messages/index.ts'
+import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
+import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
+import { type CommandSpec, option } from '../options/command-spec.ts'
+import { userName } from '../options/user-name.ts'
+import { EXIT } from '../output/exit.ts'
+import { formatOf, interruptSignal, printJson, printMessage } from '../output/output.ts'
+import { printable } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export const command: CommandSpec = {
+  options: [
+    option('--address <IP>', 'only this shared address'),
+    option('--yes', 'move even if connections break, or the other balancer is less useful'),
+    option('--timeout <DURATION>', "how long to wait for the old holder's connections (default: 60s)"),
+    option('--no-wait', 'do not wait for them'),
+    option('--reason <TEXT>', 'the reason, for the journal'),
+  ],
+  notes:
+    'Without TO, the most useful other balancer gets the address. Of several addresses, all go to TO; ' +
+    'without TO, those move that this balancer holds. ' +
+    'Exit status 0: the old holder has no connection left. 4: refused. 5: timed out; the connections stay.',
+  examples: ['muster move-address', 'muster move-address lb-2 --address 10.0.0.50 --timeout 10m'],
+  connection: 'api',
+  run: (options, [to]) => runMove(options as MoveOptions, to),
+}
+
+interface MoveOptions extends ApiOptions {
+  readonly address?: string
+  readonly yes?: boolean
+  readonly timeout?: string
+  readonly wait: boolean
+  readonly reason?: string
+}
+
+/** The setting `balancer.failover.drain` has the same default. */
+const TIMEOUT_DEFAULT = '60s'
+
+async function runMove(options: MoveOptions, to: string | undefined): Promise<void> {
+  const socket = socketOf(options)
+  const { reason } = reasonParams(options)
+  const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
+  if (waitMs === undefined)
+    throw new UsageError(`--timeout: "${options.timeout}" is not a duration; write 30s or 5m`)
+  if (to === '') throw new UsageError('the name of the balancer is empty; muster status lists them')
+  const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
+  const chosen = await chooseAddresses(addresses, options, to)
+  const requests = chosen.map(address => ({
+    node: holderOf(address, to),
+    address: address.ip,
+    to,
+    yes: options.yes,
+    reason,
+    user: userName(),
+  }))
+  // If one of several moves would be refused, none begins.
+  for (const request of requests.length > 1 ? requests : [])
+    await apiRequest(socket, 'POST /v1/move-address', { ...request, 'dry-run': true })
+  const say = (text: string) => formatOf(options) === 'text' && printMessage(printable(text))
+  const signal = interruptSignal()
+  const moves: AddressMoved[] = []
+  for (const request of requests) {
+    if (signal.aborted) break
+    const move = await apiRequest(socket, 'POST /v1/move-address', request)
+    moves.push(move)
+    say(movedText(move, addresses.length > 1))
+  }
+  const changed = moves.filter(move => move.from !== move.to)
+  const ends = options.wait ? await waitForMoves(socket, changed, waitMs, signal) : []
+  for (const { state, text } of ends)
+    say(
+      state === 'waiting' ? `${text}. Its connections stay open, and muster status counts them` : text,
+    )
+  if (formatOf(options) === 'json')
+    printJson({ moves: moves.map(move => ends.find(({ ip }) => ip === move.ip) ?? move) })
+  process.exitCode = moves.length < requests.length ? EXIT.failed : exitStatusOf(ends, signal)
+}
+
+/** @throws UsageError, NotFoundError */
+async function chooseAddresses(
+  all: readonly AddressReport[],
+  options: MoveOptions,
+  to: string | undefined,
+): Promise<readonly AddressReport[]> {
+  if (all.length === 0)
+    throw new NotFoundError(
+      'no shared address is known here. Write balancer.address into muster.yaml of the balancers (docs/second-balancer.md)',
+    )
+  const known = joinNames(all.map(({ ip }) => ip))
+  if (options.address !== undefined) {
+    const bytes = ipToBytes(options.address)
+    const named = all.filter(({ ip }) => bytes !== undefined && ip === ipFromBytes(bytes))
+    if (named.length > 0) return named
+    throw new UsageError(`--address: "${options.address}" is not shared; the balancers share ${known}`)
+  }
+  if (to !== undefined || all.length === 1) return all
+  const { node } = await apiRequest(socketOf(options), 'GET /v1/status')
+  const held = all.filter(({ holders }) => holders.includes(node))
+  if (held.length > 0) return held
+  throw new UsageError(`${node} holds none of ${known}; name one with --address, or name a balancer`)
+}
+
+/** @throws RefusedError unless the address has one holder, NotFoundError if `to` does not share it */
+function holderOf({ ip, holders, balancers }: AddressReport, to: string | undefined): string {
+  const names = balancers.map(({ name }) => name)
+  if (to !== undefined && !names.includes(to))
+    throw new NotFoundError(
+      `nothing has moved: ${to} is not among the balancers that share ${ip}: ${names.join(', ')}`,
+    )
+  const [holder] = holders
+  if (holder !== undefined && holders.length === 1) return holder
+  const problem = toSentence(
+    holder === undefined
+      ? { code: 'vip-no-holder', ip }
+      : { code: 'vip-two-holders', ip, holders, agoMs: 0 },
+  )
+  throw new RefusedError(`nothing has moved: ${problem}`)
+}
+
+function movedText({ ip, from, to }: AddressMoved, isOneOfSeveral: boolean): string {
+  if (from === to) return `${to} holds ${ip} already`
+  const back = `muster move-address ${from}${isOneOfSeveral ? ` --address ${ip}` : ''}`
+  return `${ip} has moved from ${from} to ${to}; to move it back: ${back}`
+}
+
+function exitStatusOf(ends: readonly MoveProgress[], signal: AbortSignal): number {
+  if (ends.every(({ state }) => state === 'done')) return EXIT.ok
+  return signal.aborted || ends.some(({ state }) => state === 'returned') ? EXIT.failed : EXIT.timedOut
+}

@@ -1,0 +1,72 @@
+/** Shows the shared addresses on any host, and lets operators move them. */
+import {
+  type AddressList,
+  type AddressMoved,
+  NotFoundError,
+  RefusedError,
+  type RequestOf,
+  toRawRequest,
+} from '../api/index.ts'
+import { addressesIn } from '../api/server.ts'
+import { messageOf } from '../base/index.ts'
+import { otherBalancers, type Peers } from '../cluster/index.ts'
+import { toSentence } from '../messages/index.ts'
+import type { Engine } from '../serf/index.ts'
+import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
+
+/** Each balancer knows all addresses. More than one is asked, because one may be dead, or share none. */
+const BALANCERS_ASKED_MAX = 4
+
+/**
+ * Asks balancers for the shared addresses.
+ * @throws NotFoundError if none has told an address, and one has not answered
+ */
+export async function askForAddresses(serf: Engine, peers: Peers): Promise<AddressList> {
+  const failures: string[] = []
+  const ask = async (node: string) => {
+    const answer = await peers.requestFrom(node, toRawRequest('GET /v1/addresses'))
+    return await addressesIn(answer, node)
+  }
+  const asking = otherBalancers(serf)
+    .slice(0, BALANCERS_ASKED_MAX)
+    .map(async node => {
+      const list = await ask(node).catch((failure: unknown) => {
+        // Without a ring key, nobody can be asked, and nobody shares an address.
+        if (!(failure instanceof RefusedError)) failures.push(messageOf(failure))
+      })
+      if (!list?.addresses.length) throw new NotFoundError(`${node} tells no address`)
+      return list
+    })
+  const first = await Promise.any(asking).catch(() => undefined)
+  if (first !== undefined || failures.length === 0) return first ?? { addresses: [] }
+  throw new NotFoundError(`cannot ask the balancers for their shared addresses: ${failures[0]}`)
+}
+
+/**
+ * Hands over an address that this balancer holds.
+ * @throws NotFoundError, RefusedError. The address has not moved then
+ */
+export async function moveAddress(
+  node: string,
+  addresses: SharedAddresses | undefined,
+  { address: ip, to, yes = false, 'dry-run': isDryRun }: RequestOf<'POST /v1/move-address'>,
+): Promise<AddressMoved> {
+  const status = addresses?.status().find(shared => shared.ip === ip)
+  if (addresses === undefined || status === undefined)
+    throw new NotFoundError(`${node} does not share the address ${ip}; see balancer.address`)
+  if (to === node && status.holders.includes(node)) return { ip, from: node, to }
+  const request = { ip, to, isForced: yes }
+  const checked = addresses.checkMove(request)
+  if ('code' in checked) throw toRefusedError(checked)
+  if (isDryRun) return { ip, from: node, to: checked.to }
+  const moved = await addresses.move(request).catch((failure: unknown) => {
+    throw failure instanceof MoveRefusedError ? toRefusedError(failure.refusal) : failure
+  })
+  return { ip, from: node, to: moved.to }
+}
+
+function toRefusedError(refusal: MoveRefusal): RefusedError {
+  const canBeForced = refusal.code === 'move-breaks' || refusal.code === 'move-to-worse'
+  const hint = canBeForced ? '; to move it anyway: --yes' : ''
+  return new RefusedError(`${refusal.ip} has not moved: ${toSentence(refusal)}${hint}`, refusal)
+}

@@ -1,0 +1,129 @@
+/** The sentences about shared addresses. They follow the rules of `sentences.ts`. */
+import type { Move, Obstacle, Usefulness } from '../vip/index.ts'
+import type { AddressMessage, Sentences } from './codes.ts'
+import { age, count, ifKnown, quoteLine, say } from './text.ts'
+
+/** A balancer's part in an address, as the API tells it. */
+interface Balancer {
+  readonly usefulness: string
+  readonly isSilent: boolean
+  readonly isDraining: boolean
+  readonly connections?: number | undefined
+  readonly oldestMs?: number | undefined
+}
+
+const FIREWALL = 'IP protocol 112 (VRRP) and TCP port 7947'
+
+export const ADDRESS_SENTENCES: Sentences<AddressMessage, 'code'> = {
+  'vip-moved': ({ ip, from, to, cause }) =>
+    say`${ifKnown`${ip} has moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, to, cause })}`}`,
+  'vip-two-holders': ({ ip, holders, agoMs }) =>
+    agoMs === 0
+      ? say`${holders} hold ${ip} at the same time, so connections can break. Allow ${FIREWALL} between the balancers. ${arping(ip)} shows each machine that answers`
+      : say`${holders} held ${ip} at the same time until ${age(agoMs)} ago, so connections may have broken. It has one holder again. A balancer was frozen, or the network between them was cut`,
+  'vip-no-holder': ({ ip }) =>
+    say`no balancer holds ${ip}, so visitors cannot reach the site there. Run muster doctor on each balancer. ${arping(ip)} shows whether a machine answers`,
+  'vip-vrrp-blocked': ({ ip, balancer, holder }) =>
+    say`${balancer} gets no VRRP packets for ${ip} from ${holder}. The site works, but if ${holder} fails, ${balancer} takes over only after some seconds. Allow ${FIREWALL} between the balancers`,
+  'vip-taken': ({ ip, mac }) =>
+    say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} has ${ip}, so this balancer does not take it. Its own addresses work. Remove the address there, or write a free one at balancer.address`,
+  'vip-no-interface': ({ ip, interface: name }) =>
+    say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work. Correct balancer.address, or name the interface in balancer.failover.interface`,
+  'vip-program-missing': ({ program }) =>
+    say`the program ${program} is missing, so this balancer cannot hold a shared address. Its own addresses work. Install the package ${program === 'ip' ? 'iproute2' : program}`,
+  'vip-no-rights':
+    'this agent may not change addresses, so this balancer cannot hold a shared address. Its own addresses work. Run the agent as root. A container needs cap_add: [NET_ADMIN, NET_RAW]',
+  'vip-keepalived-fails': ({ detail }) =>
+    say`keepalived has failed on this balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster tries again. To see more: muster logs keepalived`,
+  'vip-router-id-taken': ({ ip, routerId, file }) =>
+    say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), which ${ip} needs. HAProxy keeps running. Stop that keepalived, or write another balancer.failover.router_id on all balancers`,
+  'vip-move-breaks': ({ balancer, obstacle }) =>
+    say`the address can move, but a planned move would break open connections, because ${obstacleText(balancer, obstacle)}`,
+  'vip-balancer-silent': ({ balancer, detail }) =>
+    say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they share no address. Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
+
+  'move-not-holder': ({ ip, holders }) =>
+    say`this balancer does not hold ${ip}${ifKnown`; it is on ${holders}`}`,
+  'move-no-target': ({ ip, to }) =>
+    say`${ifKnown`${to} cannot take` || 'no other balancer can take'} ${ip}; muster status shows the balancers that share it`,
+  'move-to-worse': ({ ip, to, usefulness }) =>
+    say`${ip} would go to ${to}, which is less useful for visitors: ${usefulnessText(usefulness)}`,
+  'move-breaks': ({ ip, balancer, obstacle }) =>
+    say`the move would break all open connections to ${ip}, such as downloads and WebSockets, because ${obstacleText(balancer, obstacle)}`,
+  'move-not-taken': ({ ip, to }) =>
+    say`${to} has not taken ${ip} in time, so the address stays where it was. Run muster doctor on ${to}`,
+}
+
+const USEFULNESS: Readonly<Record<Usefulness, string>> = {
+  ready: 'ready',
+  alone: 'it sees no other member of the ring',
+  'some-pools-empty': 'some of its pools have no live server',
+  'all-pools-empty': 'none of its pools has a live server',
+  unresponsive: 'its HAProxy does not answer',
+  drained: 'an operator has drained it',
+  leaving: 'it stops',
+  down: 'its HAProxy does not run',
+}
+
+/** Each text follows "on lb-1,". */
+const OBSTACLES: Readonly<Record<Obstacle, string>> = {
+  'no-nft': 'the program nft is missing. Install the package nftables there',
+  'no-ss': 'the program ss is missing. Install the package iproute2 there',
+  'nft-refused':
+    "the kernel refuses Muster's nft table. It needs the modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
+  'no-socket-destroy':
+    'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that balancer has been without the address for a minute',
+  'arp-settings':
+    'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. A container needs both in its sysctls',
+  bound: 'a program listens on the shared address itself. Let it listen on all addresses, such as :80',
+  hook: 'balancer.failover.hook moves the address, and such a network may not pass packets on to the old holder',
+}
+
+/** Says how useful a balancer is, and what it still does for an address. */
+export function addressBalancerText(balancer: Balancer): string {
+  if (balancer.isSilent) return 'its agent does not answer'
+  const rest = balancer.isDraining ? `; ${connectionsText(balancer)}` : ''
+  return say`${usefulnessText(balancer.usefulness)}${rest}`
+}
+
+/** Returns for example `still has 14 connections, oldest 3 m`. */
+export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>): string {
+  if (left.connections === undefined) return 'counts its connections'
+  return say`still has ${count(left.connections, 'connection')}${ifKnown`, oldest ${age(left.oldestMs)}`}`
+}
+
+function arping(ip: string): string {
+  const program = typeof ip === 'string' && ip.includes(':') ? 'ndisc6 -m' : 'arping -c 2'
+  return say`On another host, ${program} ${ip}${program === 'ndisc6 -m' ? ' INTERFACE' : ''}`
+}
+
+function usefulnessText(usefulness: string): string | undefined {
+  return textIn(USEFULNESS, usefulness)
+}
+
+function obstacleText(balancer: string, obstacle: string): string {
+  return say`on ${balancer}, ${textIn(OBSTACLES, obstacle)}`
+}
+
+function textIn(table: Readonly<Record<string, string>>, code: unknown): string | undefined {
+  return typeof code === 'string' && Object.hasOwn(table, code) ? table[code] : undefined
+}
+
+function moveCause({ from, to, cause }: Omit<Move, 'ip'>): string | undefined {
+  switch (cause) {
+    case 'failover':
+      return ifKnown`${from} fell silent, or gave it up`
+    case 'operator':
+      return 'an operator has asked for it'
+    case 'drained':
+      return ifKnown`an operator has drained ${from}`
+    case 'leaving':
+      return ifKnown`${from} stops`
+    case 'better':
+      return say`${to} is more useful for visitors`
+    case 'balance':
+      return 'the balancers even out their addresses'
+    default:
+      return undefined
+  }
+}
