@@ -48,9 +48,10 @@ ENTRYPOINT ["tini", "-s", "--", "muster", "agent", "--"]
 HEALTHCHECK CMD muster status -o json | node -e \
   'process.exit(JSON.parse(fs.readFileSync(0)).services.every(one => one.state === "ready") ? 0 : 1)'
 
+# Only a shared address (balancer.address) needs iproute2, keepalived and nftables.
 FROM agent AS muster-haproxy
 RUN apt-get update \
-  && apt-get install -y --no-install-recommends haproxy \
+  && apt-get install -y --no-install-recommends haproxy iproute2 keepalived nftables \
   && rm -rf /var/lib/apt/lists/*
 COPY packaging/muster-haproxy.yaml /etc/muster/muster.yaml
 EXPOSE 80
