@@ -8,6 +8,7 @@ import { checkBalancer, renewCertificates, startBalancer } from './components/ba
 import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
 import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
+import { callFailoverHook } from './components/failover-hook.ts'
 import {
   announceServices,
   createTags,
@@ -73,6 +74,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const balancer = await startBalancer(node, { dashboard, providers })
   const { balancing } = balancer
   const addresses = await shareAddresses(node, balancing)
+  await callFailoverHook(node, { balancing, addresses })
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)

@@ -99,6 +99,7 @@ function agentCommands({
     ['on_harm', on_harm],
     ['acme.dns_hook', acme.dns_hook],
     ['balancer.haproxy', balancer?.haproxy],
+    ['balancer.failover.hook', balancer?.failover.hook ?? undefined],
     ...Object.entries(balancer?.pools ?? {}).map(([pool, { scale }]): [string, Command] => [
       `balancer.pools.${pool}.scale.command`,
       scale?.command,

@@ -82,6 +82,7 @@ const ROWS: readonly Row[] = [
   ['log.syslog_facility', 'text', '', 'syslog_facility'],
   ['api.socket', 'text', 'socket', '', 'PATH', 'unix socket of the HTTP API'],
   ['api.listen', 'text', 'api-addr', '', 'ADDR', 'HTTP API also on TCP (off)'],
+  ['balancer.address', 'list', ''],
   ['dashboard.listen', 'text', ''],
   ['dashboard.host', 'text', ''],
   ['services_dir', 'text', ''],

@@ -5,7 +5,7 @@ import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
 import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
 import type { Cause } from '../placement/index.ts'
-import type { AddressProblem, Move, MoveRefusal } from '../vip/index.ts'
+import type { AddressProblem, HookFailure, Move, MoveRefusal } from '../vip/index.ts'
 
 /** Has a sentence for each code in the field `Key`. A function gets the fields of its own code. */
 export type Sentences<Message extends Record<Key, string>, Key extends string> = {
@@ -226,6 +226,7 @@ export type Warning =
   | OrchestratorWarning
   | SerfWarning
   | AddressWarning
+  | HookFailure
   | CertificateMessage
   /** Other balancers cannot ask this agent for its certificates. */
   | { readonly code: 'certificates-without-key' }

@@ -159,6 +159,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run muster restart ${unready?.[0]?.name}, or apply another configuration`,
   'rolled-back': ({ generation }) =>
     say`an operator went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
+  'failover-hook-fails': ({ ip, isHolder, exitStatus, output }) =>
+    say`balancer.failover.hook fails for ${ip} (${exitStatus === undefined ? 'no end within 30 s, or killed' : say`exit status ${exitStatus}`}${ifKnown`: ${quoteLine(output)}`}). ${isHolder ? 'This balancer holds the address, but visitors may not reach it' : 'This balancer does not hold the address, but visitors may still be sent here'}. The agent keeps trying; repair the command`,
   'container-labels': ({ container, problems }) => say`container ${container}: ${problems}`,
   'host-not-listed': ({ container, member, route, host }) =>
     say`container ${container} on ${member} gets no requests for ${route}, because labels may not take this name. To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,

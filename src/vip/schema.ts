@@ -50,7 +50,7 @@ export const failover = section({
       'How long a balancer that stops waits for its connections, after it has handed over its addresses.',
     ),
   hook: orNull(line.min(1, 'must not be empty')).describe(
-    'A shell command that runs on each balancer when an address has a new holder. For networks that ignore ARP, such as most clouds.',
+    'A shell command that runs on each balancer when an address has a new holder, and every 10 s on the holder. For networks that ignore ARP, such as most clouds.',
   ),
 }).describe('How `address` moves between the balancers.')
 

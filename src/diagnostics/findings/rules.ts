@@ -263,6 +263,7 @@ export const NODE_RULES: readonly Rule[] = [
   ['warning', hasWarning('next-ring-key', 'next-balancer-key')],
   ['certificate', c => isCertificateMessage(c.warning)],
   ['warning', hasWarning('certificates-without-key', 'certificates-unshared')],
+  ['warning', hasWarning('failover-hook-fails')],
   ['journal', c => c.facts.journalProblem !== undefined],
   ['disk-full', hasWarning('disk-full')],
   ['drift', c => recentDrift(c) !== undefined],
