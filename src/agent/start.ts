@@ -89,7 +89,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     handlers,
     overrides,
   })
-  const drains = manageDrains(node, balancing)
+  const drains = manageDrains(node, balancing, addresses)
   manageAddresses(node, addresses)
   const deploys = await manageDeploys(node)
   const scaling = await scaleWithTraffic(node, { balancing, configuring, overrides, deploys })

@@ -64,6 +64,7 @@ const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns
     return { who: 'muster', what, why: textOf(detail) }
   },
   scale: ({ what, reason }) => ({ who: 'muster', what: textOf(what), why: textOf(reason) }),
+  address: ({ what }) => ({ who: 'muster', what: textOf(what) }),
   agent: ({ node, event, version, pid, reason, missing }) => {
     if (event === 'gap')
       return {

@@ -1,5 +1,12 @@
 /** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
-import type { Harm, ReportMoment, HealthReport, ScaleReport, TrafficHistory } from './answers/index.ts'
+import type {
+  Harm,
+  ReportAddress,
+  ReportMoment,
+  HealthReport,
+  ScaleReport,
+  TrafficHistory,
+} from './answers/index.ts'
 
 /** A sample without a value is left out. */
 type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
@@ -43,6 +50,7 @@ export function metricsText({ report, traffic }: ReportMoment, { totals }: Traff
     ),
     ...serverMetrics(report),
     ...replicaMetrics(report),
+    ...addressMetrics(report),
     metric('members', 'Members that this balancer should hear.', [[{}, report.hears.all]]),
     metric('members_alive', 'Members that this balancer hears.', [[{}, report.hears.alive]]),
     metric(
@@ -107,6 +115,29 @@ function replicaMetrics({ scale = [] }: HealthReport): string[] {
       byService(({ isSetByHand }) => Number(isSetByHand)),
     ),
     metric('host_replicas', 'Replicas that serve on a host.', byHost),
+  ]
+}
+
+function addressMetrics({ node, sharedAddresses = [] }: HealthReport): string[] {
+  if (sharedAddresses.length === 0) return []
+  const byAddress = (value: (address: ReportAddress) => number) =>
+    sharedAddresses.map((address): Sample => [{ address: address.ip }, value(address)])
+  return [
+    metric(
+      'address_held',
+      '1 if this balancer holds the shared address.',
+      byAddress(({ holders }) => Number(holders.includes(node))),
+    ),
+    metric(
+      'address_holders',
+      'Balancers that hold the shared address, as this one sees it.',
+      byAddress(({ holders }) => holders.length),
+    ),
+    metric(
+      'address_moves_total',
+      'Moves of the shared address.',
+      byAddress(({ moves }) => moves),
+    ),
   ]
 }
 

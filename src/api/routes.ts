@@ -29,6 +29,7 @@ const scaled = params.text.describe('The name of a service or pool with `scale`.
 const server = params.text.describe('The name of a member or a server, or an address.')
 const pool = params.filter.describe('Default: all pools of the server.')
 const force = params.flag.describe('Goes on even if too few servers are left. Needs a `reason`.')
+const yes = params.flag.describe('Goes on even if the move of a shared address breaks connections.')
 const reason = params.reason.describe('One line, for the history.')
 const dryRun = params.flag.describe('Changes nothing, and only returns the plan.')
 const deployNumber = params.wholeNumber(z.int().min(1))
@@ -173,12 +174,14 @@ export const ROUTES = {
   },
 
   'POST /v1/drain': {
-    summary: 'Takes a server out of traffic on all balancers.',
+    summary:
+      'Takes a server out of traffic on all balancers. A balancer hands over its shared addresses.',
     rights: ['socket', 'operator'],
     query: z.object({
       server,
       pool,
       force,
+      yes,
       reason,
       user,
       wait: params
@@ -205,9 +208,10 @@ export const ROUTES = {
     answer: 'DrainList',
   },
   'POST /v1/leave-check': {
-    summary: "Refuses if a pool needs this node's servers, or has no other balancer.",
+    summary:
+      "Refuses if a pool needs this node's servers, or has no other balancer, or a shared address cannot move.",
     rights: ['socket'],
-    query: z.object({ force, reason }),
+    query: z.object({ force, yes, reason }),
     answer: 'LeaveAllowed',
   },
 

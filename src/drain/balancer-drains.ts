@@ -23,6 +23,7 @@ import type { Engine } from '../serf/index.ts'
 import type { DrainsFile } from './drivers/drains-file.ts'
 import { otherBalancers, type PeerQueries } from '../cluster/index.ts'
 import type { ServerCounts } from '../messages/index.ts'
+import { type AddressesForDrains, addressUseOf, findMoveRefusal } from './held-addresses.ts'
 import { type BalancerForDrains, PoolAnswers, type PoolServer } from './pool-answers.ts'
 import {
   askForRecords,
@@ -82,6 +83,7 @@ export class BalancerDrains {
   #nextSyncMs = 0
   #syncPauseMs = REFRESH_MS
   #timer: Timer | undefined
+  #addresses: AddressesForDrains | undefined
 
   constructor(balancer: BalancerForDrains, deps: BalancerDrainsDeps) {
     this.#balancer = balancer
@@ -123,6 +125,11 @@ export class BalancerDrains {
       this.#timer?.cancel()
       for (const stop of stops) stop()
     }
+  }
+
+  /** Lets operators drain a balancer that shares addresses. The addresses start later, because they follow the drains. */
+  setAddresses(addresses: AddressesForDrains): void {
+    this.#addresses = addresses
   }
 
   /** Services no longer wait for their turn because of this balancer, because it stops. */
@@ -212,6 +219,16 @@ export class BalancerDrains {
       suspendedIn: record?.forced === false ? suspendedIn : undefined, // forced: never suspended
       poolBelowMinimum,
       record,
+      ...this.#addressAnswer(target, toStore === undefined),
+    }
+  }
+
+  #addressAnswer({ server, pool }: DrainTarget, checksMove: boolean): Partial<DrainAnswer> {
+    if (this.#addresses === undefined || pool !== undefined) return {}
+    const isOwn = server === this.#deps.serf.local().name
+    return {
+      addresses: addressUseOf(this.#addresses.status(), server),
+      moveRefusal: isOwn && checksMove ? findMoveRefusal(this.#addresses, server) : undefined,
     }
   }
 

@@ -9,6 +9,7 @@ import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { SharedAddresses } from '../vip/index.ts'
 import { askForAddresses, moveAddress } from './address-moves.ts'
+import { type AddressesForDrains, findMoveRefusal, moveRefusalText } from './held-addresses.ts'
 import type { BalancerForDrains } from './pool-answers.ts'
 import type { DrainRequest, OperatorDrains } from './operator-drains.ts'
 
@@ -20,6 +21,9 @@ interface CommandDeps {
   readonly log: Log
   /** Undefined if this node is not a balancer. */
   readonly balancer: Pick<BalancerForDrains, 'status'> | undefined
+  readonly addresses?: AddressesForDrains | undefined
+  /** Returns the setting `balancer.failover.drain`. */
+  readonly connectionWaitMs?: () => number | undefined
 }
 
 /** Returns the API's handlers for drains. The journal records each command that changes something. */
@@ -36,9 +40,16 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
       runAndRecord(deps, `leave of ${node}`, request, async () => {
         if (request.force)
           log.warn({}, 'an operator forces this node to leave, even if pools have too few servers')
-        else await drains.assertMayLeave(balancer?.status().pools ?? [])
+        else {
+          await drains.assertMayLeave(balancer?.status().pools ?? [])
+          assertAddressesMove(deps, request.yes)
+        }
         const replacing = drains.servicesToReplace()
-        return { leave: 'this node may leave', ...(replacing.length > 0 && { replacing }) } as const
+        return {
+          leave: 'this node may leave',
+          ...(replacing.length > 0 && { replacing }),
+          ...handoverOf(deps),
+        } as const
       }),
   }
 }
@@ -64,16 +75,31 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
     'POST /v1/move-address': request => {
       const { address, to, yes, user, reason } = request
       const move = () => moveAddress(node, addresses, request)
-      const words = ['move-address', to, '--address', address, yes && '--yes'].filter(Boolean)
-      return request['dry-run'] ? move() : runAndRecord(deps, words.join(' '), { user, reason }, move)
+      const words = ['move-address', to, '--address', address].filter(Boolean)
+      return request['dry-run']
+        ? move()
+        : runAndRecord(deps, words.join(' '), { user, reason, yes }, move)
     },
   }
+}
+
+/** @throws RefusedError if this balancer cannot hand over its addresses without harm */
+function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
+  const refusal = addresses && findMoveRefusal(addresses, node)
+  const reason = moveRefusalText(refusal, yes)
+  if (reason !== undefined) throw new RefusedError(`${node} does not leave: ${reason}`, refusal)
+}
+
+function handoverOf({ node, addresses, connectionWaitMs }: CommandDeps) {
+  const shared = addresses?.status() ?? []
+  const held = shared.filter(({ holders }) => holders.includes(node)).map(({ ip }) => ip)
+  return shared.length === 0 ? {} : { held, waitMs: connectionWaitMs?.() }
 }
 
 async function runAndRecord<T>(
   { journal, clock }: Pick<CommandDeps, 'journal' | 'clock'>,
   command: string,
-  { server, pool, user = 'operator', reason, force = false }: Partial<DrainRequest>,
+  { server, pool, user = 'operator', reason, force = false, yes = false }: Partial<DrainRequest>,
   run: () => Promise<T>,
 ): Promise<T> {
   const startedMs = clock.nowMs()
@@ -81,7 +107,7 @@ async function runAndRecord<T>(
     journal.append({
       kind: 'command',
       actor: user,
-      command: `${command}${pool === undefined ? '' : ` --pool ${pool}`}${force ? ' --force' : ''}`,
+      command: `${command}${pool === undefined ? '' : ` --pool ${pool}`}${force ? ' --force' : ''}${yes ? ' --yes' : ''}`,
       outcome,
       reason,
       tookMs: Math.round(clock.nowMs() - startedMs),

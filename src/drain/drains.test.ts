@@ -9,6 +9,7 @@ import { type Clock, silentLog, systemClock } from '../base/index.ts'
 import type { Engine, QueryAnswer, QueryEvent, SerfEvent, SerfMember } from '../serf/index.ts'
 import { VirtualClock } from '../../test/support/index.ts'
 import { BalancerDrains } from './balancer-drains.ts'
+import type { AddressStatus, MoveRefusal } from '../vip/index.ts'
 import { drainCommands } from './commands.ts'
 import { OperatorDrains } from './operator-drains.ts'
 import { DrainsFile } from './drivers/drains-file.ts'
@@ -407,4 +408,77 @@ test('a service that can still get new clients hears of one open request, so tha
   const request = { ...where('web-1'), phase: 'drain' } as const
   const answers = await cluster.node('web-1').peers.askBalancers(SERVICE_CALL, request)
   expect(answers.get('lb-1')?.sessions).toBe(1)
+})
+
+/** One address of lb-1 and lb-2. A test changes the fields. */
+class FakeAddresses {
+  holder = 'lb-1'
+  /** The connections that lb-1 still has after a move. */
+  connections: number | undefined = 0
+  refusal: MoveRefusal | undefined
+
+  status(): AddressStatus[] {
+    const balancers = ['lb-1', 'lb-2'].map(name => {
+      const isDraining = name === 'lb-1' && this.holder !== name
+      return {
+        name,
+        role: name === this.holder ? 'holder' : 'backup',
+        usefulness: 'ready',
+        isSilent: false,
+        isDraining,
+        connections: isDraining ? this.connections : 0,
+        oldestMs: undefined,
+        obstacle: undefined,
+      } as const
+    })
+    return [{ ip: '10.0.0.50', holders: [this.holder], movingTo: undefined, balancers }]
+  }
+  checkMove = () => this.refusal ?? { to: 'lb-2' }
+}
+
+async function sharingBalancers() {
+  const cluster = new FakeCluster(['lb-1', 'lb-2'])
+  const addresses = new FakeAddresses()
+  const balancers = [await hold(cluster, 'lb-1'), await hold(cluster, 'lb-2')]
+  for (const { held } of balancers) held.setAddresses(addresses)
+  const stop = () => {
+    for (const balancer of balancers) balancer.stop()
+  }
+  return { cluster, addresses, drains: operator(cluster, 'lb-2'), [Symbol.dispose]: stop }
+}
+
+test('the drain of a balancer without servers is done when it has neither an address nor a connection', async () => {
+  using ring = await sharingBalancers()
+  const { addresses, drains } = ring
+  const progress = async () => (await drains.list()).drains[0]
+  expect(await drains.drain({ server: 'lb-1' })).toMatchObject({ done: false, addresses: { held: 1 } })
+  addresses.holder = 'lb-2'
+  addresses.connections = undefined
+  expect(await progress()).toMatchObject({ done: false, addresses: { held: 0 } })
+  addresses.connections = 14
+  expect(await progress()).toMatchObject({ done: false, addresses: { connections: 14 } })
+  addresses.connections = 0
+  expect(await progress()).toMatchObject({ done: true })
+})
+
+test('the drain of a holder needs --yes if connections would break, and --force if nobody can take over', async () => {
+  using ring = await sharingBalancers()
+  const { cluster, addresses, drains } = ring
+  addresses.refusal = { code: 'move-no-target', ip: '10.0.0.50', to: undefined }
+  await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow(
+    /no other balancer.*--force/,
+  )
+  addresses.refusal = { code: 'move-breaks', ip: '10.0.0.50', balancer: 'lb-2', obstacle: 'no-nft' }
+  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow(/would break.*nft is missing.*--yes/)
+  cluster.frozen.add('lb-1')
+  await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow('its agent does not answer')
+  cluster.frozen.clear()
+  expect((await drains.list()).drains).toEqual([])
+  expect(await drains.drain({ server: 'lb-1', yes: true })).toMatchObject({ takenBack: false })
+})
+
+test('a balancer that shares no address and has no server is not drained', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _balancer = await hold(cluster, 'lb-1')
+  await expect(operator(cluster).drain({ server: 'lb-1' })).rejects.toThrow('without balancer.address')
 })

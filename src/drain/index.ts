@@ -3,10 +3,12 @@
  * it stops. An operator can drain a server or a host, and move a shared address.
  * A pool keeps its minimum, whoever acts.
  */
+export { askForAddresses } from './address-moves.ts'
 export { BalancerDrains } from './balancer-drains.ts'
 export type { BalancerForDrains } from './pool-answers.ts'
 export { addressCommands, drainCommands } from './commands.ts'
 export { DrainsFile } from './drivers/drains-file.ts'
+export { addressUseOf } from './held-addresses.ts'
 export { type DrainCourse, LeavingServices } from './leaving-services.ts'
 export { OperatorDrains } from './operator-drains.ts'
 export { askForRecords, POOL_CALL, type PoolAnswer } from './queries.ts'

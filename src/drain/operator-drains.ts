@@ -28,6 +28,7 @@ import {
   sharesIn,
 } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
+import { type AddressUse, moveRefusalText } from './held-addresses.ts'
 import {
   askForRecords,
   type DrainAnswer,
@@ -86,6 +87,7 @@ export class OperatorDrains {
     if (current === undefined && !request.force) {
       this.#refuseIfNoOtherPlace(target, refusalText)
       refuseIfTooFewServers(before, refusalText)
+      refuseIfAddressesStay(target.server, before, request.yes)
     }
     const record = current ?? this.#newRecord(target, request, records)
     const answers = await this.#put(record)
@@ -229,7 +231,8 @@ export class OperatorDrains {
       throw new NotFoundError(
         `no balancer answers (${balancers.join(', ')}); nothing is drained; try again`,
       )
-    const isKnownTo = ({ servers, record }: DrainAnswer) => servers > 0 || record?.undone === false
+    const isKnownTo = ({ servers, record, addresses }: DrainAnswer) =>
+      servers > 0 || record?.undone === false || addresses !== undefined
     if ([...answers.values()].some(isKnownTo)) return
     // A dead server is not in HAProxy. The drain is in force when it comes back.
     const isInPool = ({ tags }: SerfMember) =>
@@ -242,6 +245,10 @@ export class OperatorDrains {
       members.some(member => member.name === server && member.status === 'failed' && isInPool(member))
     )
       return
+    if (pool === undefined && balancers.includes(server) && answers.has(server))
+      throw new NotFoundError(
+        `${server} is a balancer without a server and without balancer.address, so nothing is drained. To stop it: muster leave`,
+      )
     const place = pool === undefined ? 'any pool' : `pool ${pool}`
     throw new NotFoundError(
       `no server of ${place} is called ${server}; nothing is drained; use a name or an address from muster status`,
@@ -276,6 +283,9 @@ export class OperatorDrains {
     )
     const replicas = record.undone ? [] : remainingReplicas(record, this.#deps.serf.members())
     const stopping = record.undone ? 0 : stoppingReplicas(record, this.#deps.serf.members())
+    const addresses = addressUseIn(answers, record.server)
+    const hasHandedOver =
+      addresses === undefined || (addresses.held === 0 && addresses.connections === 0)
     return {
       server: record.server,
       pool: record.pool,
@@ -287,14 +297,35 @@ export class OperatorDrains {
       takenBack: record.undone,
       sessions: balancers.reduce((sum, balancer) => sum + balancer.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : Math.max(...ages),
-      done: isDone && silent.length === 0 && (record.forced || replicas.length + stopping === 0),
+      done:
+        isDone &&
+        hasHandedOver &&
+        silent.length === 0 &&
+        (record.forced || replicas.length + stopping === 0),
       ...(stopping > 0 && { stopping }),
       ...(replicas.length > 0 && { replicas }),
       heldBack: [...answers.values()].find(answer => answer.suspendedIn !== undefined)?.suspendedIn,
+      ...(addresses && { addresses }),
       balancers,
       silent,
     }
   }
+}
+
+/** A balancer knows its own connections first. */
+function addressUseIn(answers: Answers, server: string): AddressUse | undefined {
+  return (answers.get(server) ?? [...answers.values()].find(({ addresses }) => addresses))?.addresses
+}
+
+/** @throws RefusedError if the server is a balancer that cannot hand over its addresses without harm */
+function refuseIfAddressesStay(server: string, answers: Answers, yes: boolean | undefined): void {
+  const own = answers.get(server)
+  const reason =
+    own === undefined && (addressUseIn(answers, server)?.held ?? 0) > 0
+      ? `it holds a shared address, and its agent does not answer; ${FORCE_HINT}`
+      : moveRefusalText(own?.moveRefusal, yes)
+  if (reason !== undefined)
+    throw new RefusedError(`${server} is not drained: ${reason}`, own?.moveRefusal)
 }
 
 /** @throws RefusedError if too few servers would be left */

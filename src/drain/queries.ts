@@ -24,6 +24,8 @@ import {
 } from '../pool/index.ts'
 import type { Call, PeerQueries } from '../cluster/index.ts'
 import type { PoolBelowMinimum, ServerCounts } from '../messages/index.ts'
+import type { MoveRefusal } from '../vip/index.ts'
+import type { AddressUse } from './held-addresses.ts'
 
 /** Maximum wait for an answer. Balancers ask HAProxy first. */
 const ANSWER_MS = 1_000
@@ -90,6 +92,10 @@ export interface DrainAnswer {
   readonly poolBelowMinimum?: ServerCounts | undefined
   /** The balancer's record about this server: a drain or a tombstone. */
   readonly record?: DrainRecord | undefined
+  /** Only if the server is a balancer that shares addresses. */
+  readonly addresses?: AddressUse | undefined
+  /** Why that balancer cannot hand over its addresses. Only the balancer itself tells it. */
+  readonly moveRefusal?: MoveRefusal | undefined
 }
 
 export type ServiceDrainAnswer = Pick<DrainAnswer, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'>
@@ -170,6 +176,17 @@ const DRAIN_ANSWER = jsonObject<DrainAnswer>({
   suspendedIn: ['h', validOrUndefined(POOL)],
   poolBelowMinimum: ['m', SERVER_COUNTS],
   record: ['r', validOrUndefined(DRAIN_RECORD)],
+  addresses: [
+    'a',
+    optional(
+      row<AddressUse>({
+        held: count(),
+        connections: optional(count(), -1),
+        oldestMs: optional(count(), -1),
+      }),
+    ),
+  ],
+  moveRefusal: ['x', optional(validated(isMoveRefusal))],
 })
 
 /** Asks about a server that an operator wants to drain. It changes nothing. */
@@ -234,6 +251,12 @@ export async function askForRecords(peers: PeerQueries, nowMs: number) {
     from = Math.min(...nextIndexes) // the pages of balancers can have different lengths
   }
   return { records, answered }
+}
+
+/** The other fields only go into a sentence, which takes any value. */
+function isMoveRefusal(json: unknown): json is MoveRefusal {
+  const code = (json as { readonly code?: unknown } | null | undefined)?.code
+  return typeof code === 'string' && code.startsWith('move-')
 }
 
 function isIndex(value: unknown): value is number {

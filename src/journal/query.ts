@@ -106,7 +106,19 @@ export function mentions(record: JournalRecord, subject: string): boolean {
   return false
 }
 
-const SUBJECT_KEYS = ['member', 'address', 'service', 'id', 'pool', 'server', 'actor', 'guard', 'node']
+const SUBJECT_KEYS = [
+  'member',
+  'address',
+  'service',
+  'id',
+  'pool',
+  'server',
+  'actor',
+  'guard',
+  'node',
+  'from',
+  'to',
+]
 /** Objects that are nested deeper are not searched. */
 const DEPTH_MAX = 4
 

@@ -16,6 +16,7 @@ export const RECORD_KINDS = [
   'agent',
   'harm',
   'scale',
+  'address',
 ] as const
 
 export type RecordKind = (typeof RECORD_KINDS)[number]
@@ -178,10 +179,20 @@ export interface ScaleEntry {
   readonly why: Why
 }
 
+/** A shared address has a new holder, more than one, or none. */
+export interface AddressEntry {
+  readonly kind: 'address'
+  readonly address: string
+  /** The event as a text, for example `10.0.0.50 has moved from lb-1 to lb-2`. */
+  readonly what: string
+  readonly why: Why
+}
+
 /** A record before the journal has given it an index and a time. */
 export type JournalEntry =
   | HarmEntry
   | ScaleEntry
+  | AddressEntry
   | MemberEntry
   | ServiceEntry
   | ReceiptEntry

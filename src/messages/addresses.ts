@@ -1,15 +1,24 @@
 /** The sentences about shared addresses. They follow the rules of `sentences.ts`. */
-import type { Move, Obstacle, Usefulness } from '../vip/index.ts'
+import type { Move, Obstacle, Role, Usefulness } from '../vip/index.ts'
 import type { AddressMessage, Sentences } from './codes.ts'
 import { age, count, ifKnown, quoteLine, say } from './text.ts'
 
 /** A balancer's part in an address, as the API tells it. */
 interface Balancer {
+  readonly name: string
+  readonly role: string
   readonly usefulness: string
   readonly isSilent: boolean
   readonly isDraining: boolean
   readonly connections?: number | undefined
   readonly oldestMs?: number | undefined
+}
+
+interface Address {
+  readonly ip: string
+  readonly holders: readonly string[]
+  readonly movingTo?: string | undefined
+  readonly balancers: readonly Balancer[]
 }
 
 const FIREWALL = 'IP protocol 112 (VRRP) and TCP port 7947'
@@ -65,6 +74,14 @@ const USEFULNESS: Readonly<Record<Usefulness, string>> = {
   down: 'its HAProxy does not run',
 }
 
+const ROLES: Readonly<Record<Role, string>> = {
+  holder: 'holds',
+  taking: 'takes it over',
+  backup: 'is a backup',
+  listening: 'waits for VRRP packets of the holder',
+  fault: 'cannot hold it',
+}
+
 /** Each text follows "on lb-1,". */
 const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   'no-nft': 'the program nft is missing. Install the package nftables there',
@@ -79,11 +96,32 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   hook: 'balancer.failover.hook moves the address, and such a network may not pass packets on to the old holder',
 }
 
-/** Says how useful a balancer is, and what it still does for an address. */
-export function addressBalancerText(balancer: Balancer): string {
+/** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */
+export function addressSummary(address: Address): string {
+  const parts = address.balancers
+    .toSorted((a, b) => Number(b.role === 'holder') - Number(a.role === 'holder'))
+    .map(
+      balancer =>
+        say`${balancer.name} ${textIn(ROLES, balancer.role)}${balancer.role === 'holder' ? say` ${address.ip}` : ''} (${addressBalancerText(address, balancer)})`,
+    )
+  const start = address.holders.length === 0 ? say`no balancer holds ${address.ip}; ` : ''
+  return `${start}${parts.join('; ')}${parts.length === 1 ? '; no other balancer shares it' : ''}`
+}
+
+/** Says how useful a balancer is, and how far its move of an address is. */
+export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent does not answer'
-  const rest = balancer.isDraining ? `; ${connectionsText(balancer)}` : ''
-  return say`${usefulnessText(balancer.usefulness)}${rest}`
+  const move = balancer.role === 'holder' ? ifKnown`; hands over to ${movingTo}` : ''
+  const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
+  return say`${usefulnessText(balancer.usefulness)}${move}${rest}`
+}
+
+/** Says what a drained balancer still has, such as `it still holds a shared address`. */
+export function addressUseText(
+  use: { readonly held: number } & Pick<Balancer, 'connections' | 'oldestMs'>,
+): string {
+  if (use.held > 0) return 'it still holds a shared address'
+  return use.connections === 0 ? 'it holds no shared address' : `it ${connectionsText(use)}`
 }
 
 /** Returns for example `still has 14 connections, oldest 3 m`. */

@@ -15,6 +15,10 @@ export type Sentences<Message extends Record<Key, string>, Key extends string> =
 /** A problem or a move of a shared address. */
 export type AddressMessage = AddressProblem | MoveRefusal | (Move & { readonly code: 'vip-moved' })
 
+export function isAddressProblem(warning: Warning | undefined): warning is AddressProblem {
+  return warning?.code.startsWith('vip-') === true
+}
+
 /** A setting has an address that this host has lost. */
 export interface AddressWarning {
   readonly code: 'address-gone'
@@ -221,6 +225,7 @@ export interface RequestCause {
 
 /** A trouble that a part of the agent has noticed. A rule in `diagnostics` turns it into a finding. */
 export type Warning =
+  | AddressProblem
   | GuestRefusal
   | ListWarning
   | OrchestratorWarning

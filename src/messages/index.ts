@@ -4,13 +4,14 @@
  *
  * To add a message: write its code and fields into `codes.ts`. The compiler then asks for its sentence in `sentences.ts`.
  */
-export { addressBalancerText, connectionsText } from './addresses.ts'
+export { addressBalancerText, addressSummary, addressUseText, connectionsText } from './addresses.ts'
 export {
   type AddressWarning,
   type BalancerProblem,
   type CertificateMessage,
   type CodedMessage,
   type GuestRefusal,
+  isAddressProblem,
   isCertificateMessage,
   isGuestRefusal,
   type PoolBelowMinimum,

@@ -11,6 +11,7 @@ export {
   type MoveRefusal,
   MoveRefusedError,
   type Obstacle,
+  type Role,
   type SharedAddresses,
   type Usefulness,
 } from './status.ts'

@@ -110,6 +110,7 @@ export const FACTS: Facts = {
   balancer: BALANCER,
   cluster: CLUSTER,
   drains: [],
+  addresses: [],
   scaled: [],
   nowMs: NOW,
   records: [],

@@ -9,7 +9,7 @@ import {
   type Sources,
   whyReport,
 } from '../../diagnostics/index.ts'
-import type { OperatorDrains } from '../../drain/index.ts'
+import { askForAddresses, type OperatorDrains } from '../../drain/index.ts'
 import { type Overview, requireReplicas } from '../../scaling/index.ts'
 import type { SharedAddresses } from '../../vip/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
@@ -60,6 +60,8 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts): Sources {
     journal,
     balancer: balancing,
     addresses: () => parts.addresses?.status() ?? [],
+    askForAddresses: async () =>
+      (await askForAddresses(serf, node.peers).catch(() => undefined))?.addresses ?? [],
     others: new OtherAgents(node),
     overview: parts.overview,
     hasJoinList: config.cluster.join.length > 0,

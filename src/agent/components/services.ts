@@ -4,6 +4,7 @@ import { drainCommands, OperatorDrains } from '../../drain/index.ts'
 import type { ContainerWatcher } from '../../providers/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
+import type { SharedAddresses } from '../../vip/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { HostMeter } from '../services/host-meter.ts'
@@ -55,10 +56,18 @@ export function manageServices(
   return services
 }
 
-/** Lets operators take servers out of traffic on all balancers. */
-export function manageDrains(node: NodeContext, balancing: Balancing | undefined): OperatorDrains {
+/** Lets operators take servers out of traffic on all balancers, and the shared addresses from a balancer. */
+export function manageDrains(
+  node: NodeContext,
+  balancing: Balancing | undefined,
+  addresses: SharedAddresses | undefined,
+): OperatorDrains {
   const drains = new OperatorDrains(node)
-  node.components.add({ api: drainCommands({ ...node, drains, balancer: balancing }) })
+  if (addresses !== undefined) balancing?.drains.setAddresses(addresses)
+  const connectionWaitMs = () => balancing?.settings().failover.drain
+  node.components.add({
+    api: drainCommands({ ...node, drains, balancer: balancing, addresses, connectionWaitMs }),
+  })
   return drains
 }
 

@@ -11,6 +11,7 @@ export const HISTORY_KINDS = [
   'agent',
   'harm',
   'scale',
+  'address',
 ] as const
 
 export const ROLES = ['operator', 'viewer', 'metrics'] as const

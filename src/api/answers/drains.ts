@@ -44,6 +44,18 @@ export const DrainReport = z
     heldBack: text
       .optional()
       .describe('A pool in which the drain is suspended, because the pool has no other live server.'),
+    addresses: z
+      .object({
+        held: integer.describe('The number of shared addresses that it holds, or takes over.'),
+        connections: integer
+          .optional()
+          .describe('Its connections to the others. Absent: not counted yet.'),
+        oldestMs: number.optional(),
+      })
+      .optional()
+      .describe(
+        'Only for a balancer that shares addresses. It is not `done` while it has any of this.',
+      ),
     balancers: z.array(BalancerDrain),
     silent: texts.describe('Balancers that are alive but have not answered.'),
   })
@@ -68,4 +80,8 @@ export type DrainList = Infer<typeof DrainList>
 export const LeaveAllowed = z.object({
   leave: z.literal('this node may leave'),
   replacing: texts.optional().describe('The services whose replicas other hosts will start first.'),
+  waitMs: number
+    .optional()
+    .describe('Only on a balancer that shares addresses: how long it waits for its connections.'),
+  held: texts.optional().describe('The shared addresses that it will hand over first.'),
 })

@@ -105,6 +105,12 @@ export const ScaleRecord = record('scale', {
   why: Why,
 }).describe('The number of replicas changed, or this host starts or stops a replica.')
 
+export const AddressRecord = record('address', {
+  address: text,
+  what: text.describe('The event as a text, for example `10.0.0.50 has moved from lb-1 to lb-2`.'),
+  why: Why.describe('For a move: the code `vip-moved`, with `from`, `to` and `cause`.'),
+}).describe('A shared address has a new holder, more than one, or none.')
+
 export const HistoryRecord = z
   .discriminatedUnion('kind', [
     MemberRecord,
@@ -116,6 +122,7 @@ export const HistoryRecord = z
     AgentRecord,
     HarmRecord,
     ScaleRecord,
+    AddressRecord,
   ])
   .describe('A record of the journal.')
 export type HistoryRecord = Infer<typeof HistoryRecord>

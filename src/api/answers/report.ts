@@ -43,6 +43,26 @@ export const ReportBalancer = z.object({
 })
 export type ReportBalancer = Infer<typeof ReportBalancer>
 
+export const ReportAddress = z
+  .object({
+    ip: text,
+    holders: texts,
+    moves: integer.describe("The number of its moves since this agent's start."),
+    balancers: z.array(
+      z.object({
+        name: text,
+        role: text.describe('As in `GET /v1/addresses`.'),
+        note: text.describe('For example `ready; still has 14 connections, oldest 3 m`.'),
+        needsLook: boolean.describe(
+          'True if it could not serve the address well, and nobody wanted that.',
+        ),
+      }),
+    ),
+    notes: texts.describe('Its problems that are no trouble now, so that `problems` lacks them.'),
+  })
+  .describe('An address that the balancers share.')
+export type ReportAddress = Infer<typeof ReportAddress>
+
 export const ReportServer = z.object({
   id: text.describe('Pool, member and port, such as `web/web-2:3000`. Only `port: auto` changes it.'),
   name: text.describe('The name for `muster why` and `muster drain`.'),
@@ -135,6 +155,7 @@ export const HealthReport = z
       ),
     addresses: texts.describe('The addresses on which this balancer takes requests, such as `:443`.'),
     balancers: z.array(ReportBalancer).describe('This node is first.'),
+    sharedAddresses: z.array(ReportAddress).optional(),
     pools: z.array(ReportPool),
     scale: z.array(ScaleReport).optional().describe('All services and pools with `scale`.'),
     routes: z.array(ReportRoute),

@@ -25,11 +25,12 @@ export const command: CommandSpec = {
     option('--no-wait', 'do not wait'),
     option('--reason <TEXT>', 'the reason, for the journal and for --list'),
     option('--force', 'drain at once, even if too few servers are left; needs --reason'),
+    option('--yes', 'drain a balancer even if the move of its address breaks connections'),
   ],
   notes:
-    'A host with `scale` is emptied: other hosts start its replicas first. ' +
+    'A host with `scale` is emptied: other hosts start its replicas first. A balancer hands over its shared addresses. ' +
     'Exit status 0: no request is open. 1: somebody has undone the drain. ' +
-    '4: refused, because too few servers would remain. 5: timed out.',
+    '4: refused, because too few servers would remain, or an address cannot move. 5: timed out.',
   examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],
   connection: 'api',
   run: (options, [server]) => runDrain(options as DrainOptions, server),
@@ -40,6 +41,7 @@ export interface DrainOptions extends ApiOptions {
   readonly list?: boolean
   readonly undo?: boolean
   readonly force?: boolean
+  readonly yes?: boolean
   readonly reason?: string
   readonly timeout?: string
   readonly wait: boolean
@@ -83,7 +85,11 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
   const result = await apiRequest(socketOf(options), 'DELETE /v1/drain', query)
   const notYet =
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no answer)`
-  report(options, `${printable(server)} takes new clients again${notYet}`, result)
+  const name = printable(server)
+  const text = result.drains.some(({ addresses }) => addresses !== undefined)
+    ? `${name} is not drained any more${notYet}; to give it the shared address: muster move-address ${name}`
+    : `${name} takes new clients again${notYet}`
+  report(options, text, result)
 }
 
 async function drain(options: DrainOptions, server: string, params: ReasonOptions) {
@@ -94,6 +100,7 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
   const query = {
     ...targetOf(options, server),
     ...params,
+    yes: options.yes,
     user: userName(),
     ...(options.wait && { wait: Math.floor(waitMs) }),
   }
@@ -143,10 +150,14 @@ function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): strin
   if (drain.takenBack) return `somebody has undone the drain of ${server}`
   if (!hasWaited && drain.replicas !== undefined && !drain.forced)
     return `${server} is being emptied (${progressText(drain)}); ${hint}`
+  if (!hasWaited && drain.addresses !== undefined)
+    return `${server} is being drained (${progressText(drain)}); ${hint}`
   if (!hasWaited) return `${server} takes no new clients (${progressText(drain)}); ${hint}`
   if (problem !== undefined)
     return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`
   const balancers = joinNames(drain.balancers.map(({ name }) => name))
+  if (drain.done && drain.addresses !== undefined)
+    return `${server} is drained: it holds no shared address, and has no connection left; ${hint}`
   if (drain.done) return `${server} is drained: no request is open on ${balancers}; ${hint}`
   return `${server} stays drained, but is not empty: ${progressText(drain)}; ${hint}`
 }

@@ -1,7 +1,9 @@
-import { apiRequest } from '../../api/index.ts'
+import { apiRequest, type RequestOf } from '../../api/index.ts'
+import { formatAge } from '../../base/index.ts'
 import type { RpcClient } from '../../serf/index.ts'
+import { printConnections } from '../client/leave-wait.ts'
 import { agentName, type RpcOptions, runOverRpc } from '../client/rpc.ts'
-import { type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
+import { reasonParams, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import type { Printer } from '../output/printer.ts'
 import { withAgent } from '../serf/connect.ts'
@@ -12,22 +14,28 @@ import { printable } from '../output/table.ts'
 export const command: CommandSpec = {
   options: [
     option('--force', 'leave even if too few servers remain; needs --reason'),
+    option('--yes', 'leave even if the move of a shared address breaks connections'),
     option('--reason <TEXT>', 'the reason, for the journal'),
   ],
-  notes: 'Exit status 4: the agent stays, because a pool would have too few servers or no balancer.',
+  notes:
+    'Exit status 4: the agent stays, because a pool would have too few servers or no balancer, or a shared address cannot move.',
   examples: ['muster leave --force --reason "the rack is moved"'],
   connection: 'rpc',
   async run(options: LeaveOptions) {
     const params = reasonParams(options)
     await runOverRpc(options, async (client, printer) => {
-      await checkLeave(client, socketOf(options), params)
-      return await leave(client, printer)
+      const socket = socketOf(options)
+      const { node, waitMs } = (await checkLeave(client, socket, { ...params, yes: options.yes })) ?? {}
+      const left = new AbortController()
+      if (node !== undefined && waitMs !== undefined) void printConnections(socket, node, left.signal)
+      return await leave(client, printer, waitMs).finally(() => left.abort())
     })
   },
 }
 
 interface LeaveOptions extends RpcOptions {
   readonly force?: boolean
+  readonly yes?: boolean
   readonly reason?: string
 }
 
@@ -41,8 +49,8 @@ export const serfCommand: SerfCommand = async (args, console) => {
 }
 
 /** Makes the agent drain its services, leave the ring and end. Waits until it has ended. */
-async function leave(client: RpcClient, printer: Printer) {
-  await client.leave()
+async function leave(client: RpcClient, printer: Printer, extraMs?: number) {
+  await client.leave(extraMs)
   printer.message('Graceful leave complete')
   return { left: true }
 }
@@ -51,15 +59,26 @@ async function leave(client: RpcClient, printer: Printer) {
  * Asks the agent's HTTP API whether each pool has enough servers without this node. A real
  * Serf agent has no such API. So the check is skipped if no agent answers on `socket`, or if a
  * Muster agent with another name does.
- * @throws RefusedError if a pool would have too few servers
+ * @throws RefusedError if a pool would have too few servers, or a shared address cannot move
  */
-async function checkLeave(client: RpcClient, socket: string, params: ReasonOptions) {
+async function checkLeave(
+  client: RpcClient,
+  socket: string,
+  params: RequestOf<'POST /v1/leave-check'>,
+) {
   const status = await apiRequest(socket, 'GET /v1/status').catch(() => undefined)
-  if (status === undefined) return
-  if (status.node !== (await agentName(client))) return
-  const { replacing = [] } = await apiRequest(socket, 'POST /v1/leave-check', params)
+  if (status === undefined) return undefined
+  if (status.node !== (await agentName(client))) return undefined
+  const { replacing = [], held = [], waitMs } = await apiRequest(socket, 'POST /v1/leave-check', params)
   if (replacing.length > 0)
     printMessage(
       `waiting until other hosts replace the replicas of ${printable(replacing.join(', '))}; the agent leaves also after Ctrl-C`,
     )
+  if (held.length > 0)
+    printMessage(
+      printable(
+        `${status.node} hands over ${held.join(', ')}, and waits up to ${formatAge(waitMs ?? 0)} for its connections (balancer.failover.drain); the agent leaves also after Ctrl-C`,
+      ),
+    )
+  return { node: status.node, waitMs }
 }

@@ -1,4 +1,5 @@
 import {
+  type AddressReport,
   type AgentStatus,
   apiRequest,
   type CertificateReport,
@@ -6,6 +7,7 @@ import {
   type Verdict,
 } from '../../api/index.ts'
 import { formatAge, messageOf } from '../../base/index.ts'
+import { addressBalancerText } from '../../messages/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
@@ -22,17 +24,29 @@ export const command: CommandSpec = {
 
 /** The time limit for the answer of the balancers. */
 const DRAINS_MS_MAX = 3_000
+const ADDRESSES_MS_MAX = 1_500
 
 async function runStatus(options: ApiOptions): Promise<void> {
   const format = formatOf(options)
   const socket = socketOf(options)
-  const status = await apiRequest(socket, 'GET /v1/status')
+  const own = await apiRequest(socket, 'GET /v1/status')
   // The status is shown even if no balancer answers.
-  const { verdict } = await apiRequest(socket, 'GET /v1/harm').catch(() => ({ verdict: undefined }))
+  const [{ verdict }, addresses] = await Promise.all([
+    apiRequest(socket, 'GET /v1/harm').catch(() => ({ verdict: undefined })),
+    own.balancer === undefined ? askForAddresses(socket) : own.addresses,
+  ])
+  const status = { ...own, addresses }
   if (format === 'json') return printJson({ verdict, ...status })
   print([verdict && verdictText(verdict), statusText(status)].filter(Boolean).join('\n\n'))
   // A balancer's table of servers already shows the drains.
   if (status.balancer === undefined) await printOwnDrains(socket, status.node)
+}
+
+/** Returns undefined if the balancers share no address, or do not tell it. */
+async function askForAddresses(socket: string): Promise<AgentStatus['addresses']> {
+  const signal = AbortSignal.timeout(ADDRESSES_MS_MAX)
+  const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
+  return list?.addresses.length ? list.addresses : undefined
 }
 
 /** Returns the headline, and below it the details. */
@@ -71,6 +85,7 @@ export function statusText(status: AgentStatus): string {
     parts.push(formatTable([['SERVICE', 'STATE', 'PID', 'REASON'], ...rows]))
   }
   parts.push(...(status.scale ?? []).map(scaleText))
+  if (status.addresses !== undefined) parts.push(addressTable(status.addresses))
   if (balancer !== undefined) parts.push(...balancerParts(balancer))
   // Newer agents send `findings`, and include the advice in `warnings`.
   const advice = findings === undefined ? (balancer?.advice ?? []) : []
@@ -82,6 +97,19 @@ export function statusText(status: AgentStatus): string {
         .join('\n'),
     )
   return printableLines(parts.join('\n\n')).trimEnd()
+}
+
+function addressTable(addresses: readonly AddressReport[]): string {
+  const rows = addresses.flatMap(address => [
+    ...(address.holders.length === 0 ? [[address.ip, '-', 'NO HOLDER', '']] : []),
+    ...address.balancers.map(balancer => [
+      address.ip,
+      balancer.name,
+      balancer.role,
+      addressBalancerText(address, balancer),
+    ]),
+  ])
+  return formatTable([['SHARED ADDRESS', 'BALANCER', 'ROLE', 'STATE'], ...rows])
 }
 
 function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[] {

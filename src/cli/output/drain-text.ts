@@ -1,5 +1,6 @@
 import type { DrainList, DrainReport } from '../../api/index.ts'
 import { formatAge, formatCount } from '../../base/index.ts'
+import { connectionsText } from '../../messages/index.ts'
 import { formatTable, printable } from './table.ts'
 
 /** Says why a drain is not done, for example `12 sessions left on lb-1, oldest 3 m`. */
@@ -20,6 +21,7 @@ export function progressText(drain: DrainReport): string {
   })
   // Until they are replaced, replicas take new clients as planned.
   if (parts.length > 0 && !drain.forced) return parts.join('; ')
+  parts.push(...addressProgress(drain))
   if (withSessions !== '')
     parts.push(`${formatCount(sessions, 'session')} left on ${withSessions}${oldest}`)
   if (withCookies !== '') parts.push(`clients with a session cookie still come through ${withCookies}`)
@@ -34,13 +36,24 @@ export function progressText(drain: DrainReport): string {
   return parts.length === 0 ? 'nothing left' : parts.join('; ')
 }
 
+function addressProgress({ server, addresses }: DrainReport): string[] {
+  if (addresses === undefined) return []
+  const { held, connections } = addresses
+  return [
+    held > 0 &&
+      `${printable(server)} still holds ${held === 1 ? 'a shared address' : `${held} shared addresses`}`,
+    connections !== 0 && `${printable(server)} ${connectionsText(addresses)}`,
+  ].filter(part => part !== false)
+}
+
 /** Formats the table of `muster drain --list`. */
 export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silent'>): string {
   const rows = drains.map(drain => {
     const isSuspended = drain.heldBack !== undefined
     const suspension = isSuspended ? 'in traffic: its pool has no other live server' : ''
-    const replicas = drain.replicas === undefined ? '' : progressText(drain)
-    const reason = [drain.reason, suspension, replicas].filter(Boolean).join('; ')
+    const progress =
+      drain.replicas === undefined ? addressProgress(drain).join('; ') : progressText(drain)
+    const reason = [drain.reason, suspension, progress].filter(Boolean).join('; ')
     const since = drain.since.slice(0, 19).replace('T', ' ')
     const oldest = drain.oldestMs === undefined ? '-' : formatAge(drain.oldestMs)
     return [drain.server, drain.pool ?? 'all', drain.by, since, String(drain.sessions), oldest, reason]

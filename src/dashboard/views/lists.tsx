@@ -1,6 +1,6 @@
-/** The lists of running jobs, of the last changes, and of the routes. */
+/** The lists of shared addresses, of running jobs, of the last changes, and of the routes. */
 import { useSignal } from '@preact/signals'
-import type { ReportChange, ReportJob, ReportRoute } from '../../api/index.ts'
+import type { ReportAddress, ReportChange, ReportJob, ReportRoute } from '../../api/index.ts'
 import { badClass, isFound, past, shownMinuteMs, traffic, wantedMs } from '../state.ts'
 import { amount, clock, DAY_MS, duration } from '../words.ts'
 import { Action } from './action.tsx'
@@ -10,6 +10,33 @@ const CHANGES_SHOWN = 5
 const ROUTES_SHOWN = 8
 /** `muster doctor` warns of a certificate from this time on, too. */
 const CERTIFICATE_WARNING_MS = 14 * DAY_MS
+
+/** Shows who holds each shared address, and who could. */
+export function SharedAddresses({ addresses }: { addresses: readonly ReportAddress[] }) {
+  if (addresses.length === 0) return null
+  return (
+    <section class="shared">
+      <h2>{addresses.length === 1 ? 'Shared address' : 'Shared addresses'}</h2>
+      {addresses.map(({ ip, holders, balancers, notes }) => (
+        <div class="job" key={ip}>
+          <b class={holders.length === 1 ? '' : badClass.value}>
+            {ip} {holders.length === 0 ? 'has no holder' : `is on ${holders.join(' and on ')}`}
+          </b>
+          {balancers.map(({ name, role, note, needsLook }) => (
+            <small key={name} class={needsLook ? 'look' : ''}>
+              {name}: {role}, {note}
+            </small>
+          ))}
+          {notes.map(note => (
+            <small key={note} class="look">
+              <Text text={note} />
+            </small>
+          ))}
+        </div>
+      ))}
+    </section>
+  )
+}
 
 /** Lists the drains, restarts and deploys that run. */
 export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {

@@ -4,7 +4,7 @@ import { headline } from '../headline.ts'
 import { contact, isDark, liveReport, login, past, refusal, search, report } from '../state.ts'
 import { Card, closeCard, openCard, openServer } from './card.tsx'
 import { Figures } from './figures.tsx'
-import { Changes, Jobs, Routes } from './lists.tsx'
+import { Changes, Jobs, Routes, SharedAddresses } from './lists.tsx'
 import { TrafficMap } from './map.tsx'
 import { foundIn } from './pool.tsx'
 import { Timeline } from './timeline.tsx'
@@ -26,6 +26,7 @@ export function Page() {
             <TrafficMap report={shown} />
             {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}
             <div class="below">
+              <SharedAddresses addresses={shown.sharedAddresses ?? []} />
               <Jobs jobs={shown.jobs} />
               <Changes changes={shown.changes} />
             </div>

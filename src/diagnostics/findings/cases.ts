@@ -1,5 +1,5 @@
 /** Groups facts into cases, and answers the questions about a case that rules and sentences share. */
-import type { HistoryRecord, WhySeverity } from '../../api/index.ts'
+import type { AddressReport, HistoryRecord, WhySeverity } from '../../api/index.ts'
 import { unreadyPoolsIn, poolsIn } from '../../cluster/index.ts'
 import { type GuardReport, isListed, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { Warning } from '../../messages/index.ts'
@@ -28,6 +28,7 @@ export interface Case {
   readonly drain?: DrainFacts | undefined
   readonly pool?: PoolFacts
   readonly replicas?: Replicas
+  readonly address?: AddressReport
   /** The worst finding about a server in the pool. */
   readonly worstServer?: { readonly severity: WhySeverity; readonly sentence: string } | undefined
   /** True if the pool has a member, even if the member is not ready. */

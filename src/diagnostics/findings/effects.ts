@@ -11,6 +11,7 @@ interface EffectRow {
 
 /** The worst effect is first. */
 const ROWS = {
+  'no-holder': { harm: 'users', users: 'Users cannot reach it.' },
   /** HAProxy does not answer. */
   down: { harm: 'users' },
   waiting: { harm: 'users', users: 'Users are waiting.' },
@@ -18,6 +19,7 @@ const ROWS = {
   unserved: { harm: 'users', users: 'Users get no answer.' },
   expired: { harm: 'users', users: 'Browsers refuse to connect.' },
   silent: { harm: 'users', users: 'Users may not reach the site.' },
+  'two-holders': { harm: 'users', users: 'Connections can break.' },
   'failing-often': { harm: 'users' },
   failing: { harm: 'reserve' },
   queue: { harm: 'reserve', users: 'Users wait longer.' },

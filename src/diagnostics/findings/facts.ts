@@ -2,7 +2,7 @@
  * The facts for one question of `muster why`, from this agent and others. Times are ages in ms,
  * because the clocks of two hosts may differ. Agents send facts to each other as JSON arrays.
  */
-import type { DrainReport, HistoryRecord, MemberReport } from '../../api/index.ts'
+import type { AddressReport, DrainReport, HistoryRecord, MemberReport } from '../../api/index.ts'
 import { PROBE_FAILURES } from '../../base/index.ts'
 import {
   count,
@@ -216,6 +216,8 @@ export interface Facts extends AgentFacts {
   readonly isAboutService: boolean
   readonly members: readonly MemberFacts[]
   readonly drains: readonly DrainFacts[]
+  /** The shared addresses. A node that is not a balancer has them only if the question may be about one. */
+  readonly addresses: readonly AddressReport[]
   /** All services and pools with `scale` in the ring. */
   readonly scaled: readonly Replicas[]
   /** Wall clock time in ms, for the age of drains and records. */

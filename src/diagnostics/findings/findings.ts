@@ -2,8 +2,14 @@
  * Turns facts into findings: problems, states that an operator wanted, and good states. `why`,
  * `doctor` and the warnings of `status` show them. The most important one comes first.
  */
-import { isCertificateMessage, isGuestRefusal, type Warning } from '../../messages/index.ts'
+import {
+  isAddressProblem,
+  isCertificateMessage,
+  isGuestRefusal,
+  type Warning,
+} from '../../messages/index.ts'
 import { findReplicas, type Replicas } from '../../scaling/index.ts'
+import { addressesIn, problemsOf, subjectOfProblem } from './addresses.ts'
 import { type Case, makeCases, poolsOf, unreadyPool } from './cases.ts'
 import { DIAGNOSES } from './diagnoses/table.ts'
 import type { Facts, PoolFacts } from './facts.ts'
@@ -32,7 +38,9 @@ export function findingsOf(facts: Facts): Finding[] {
   const pool = replicas?.pool ?? searchTerm
   const matching = isAboutService ? [] : poolFindings.filter(({ about }) => about.name === pool)
   const findings = [...matching, ...worstFirst(cases.map(caseFindings)), ...listFindings(facts)]
-  return withoutDuplicates(replicas === undefined ? findings : withReplicas(findings, facts, replicas))
+  return withoutDuplicates(
+    replicas === undefined ? withAddresses(findings, facts) : withReplicas(findings, facts, replicas),
+  )
 }
 
 /** Lists the pools that are empty on purpose, or wait for the replica that a request has woken. */
@@ -55,6 +63,22 @@ function withReplicas(findings: readonly Finding[], facts: Facts, replicas: Repl
   ]
   const worst = all.filter(({ severity }) => severity === 'wrong').slice(0, 1)
   return [...worst, makeFinding('replicas', { facts, name: replicas.name, replicas }), ...all]
+}
+
+/** Adds the shared addresses that the question is about, and their problems. */
+function withAddresses(findings: readonly Finding[], facts: Facts): readonly Finding[] {
+  const addresses = addressesIn(facts)
+  if (addresses.length === 0) return findings
+  const problems = addresses
+    .flatMap(address => problemsOf(address, facts))
+    .map(warning => [
+      makeFinding(warning.code, { facts, name: nameIn(warning) ?? facts.node, warning }),
+    ])
+  const states = addresses.map(address =>
+    makeFinding('shared-address', { facts, name: address.ip, address }),
+  )
+  const others = findings.filter(({ code }) => code !== 'balancer') // it only says that the member is one
+  return [...worstFirst([others, ...problems]), ...states]
 }
 
 /** Finds the problems with the lists of the pools that the question is about. */
@@ -157,6 +181,7 @@ function isNotableForNode(finding: Finding): boolean {
 function nameIn(warning: Warning): string | undefined {
   if (warning.code === 'key-mismatch') return warning.member ?? warning.ip
   if (warning.code === 'stranger-packets') return warning.ip
+  if (isAddressProblem(warning)) return subjectOfProblem(warning)
   if (isCertificateMessage(warning)) return warning.name
   if (isGuestRefusal(warning)) return 'route' in warning ? warning.route : warning.server
   if (warning.code === 'requests-fail' || warning.code === 'requests-queue' || 'requests' in warning)

@@ -5,6 +5,7 @@
 import { isBalancer as hasBalancerRole } from '../../cluster/index.ts'
 import {
   type BalancerProblem,
+  isAddressProblem,
   isCertificateMessage,
   isGuestRefusal,
   type Warning,
@@ -254,8 +255,11 @@ export const REPLICA_RULES: readonly Rule[] = [
 export const NODE_RULES: readonly Rule[] = [
   ['warning', hasWarning('address-gone')],
   ['name-clash', hasWarning('name-clash', 'name-claimed')],
+  ['vip-no-holder', hasWarning('vip-no-holder')],
+  ['vip-two-holders', c => c.warning?.code === 'vip-two-holders' && c.warning.agoMs === 0],
   ['haproxy-down', isHaproxyDown],
   [balancerProblemCode, () => true],
+  [addressProblemCode, c => !hasWarning('vip-no-holder', 'vip-two-holders', 'vip-move-breaks')(c)],
   ['alone', isAlone],
   ['partition', isPartition],
   ['mass-disappearance', c => c.guard?.guard === 'mass disappearance'],
@@ -270,6 +274,8 @@ export const NODE_RULES: readonly Rule[] = [
   ['other-balancer', hasWarning('other-balancer')],
   ['no-requests', hasWarning('no-requests')],
   ['rolled-back', hasWarning('rolled-back')],
+  ['vip-two-holders', c => c.warning?.code === 'vip-two-holders' && c.warning.agoMs > 0],
+  ['vip-move-breaks', hasWarning('vip-move-breaks')],
 ]
 
 /** Rules for the lists from which a pool takes servers. */
@@ -308,6 +314,10 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
 /** Returns the code of a warning about the balancer. Only such warnings have a `message`. */
 function balancerProblemCode({ warning }: Case): BalancerProblem['code'] | undefined {
   return warning !== undefined && 'message' in warning ? warning.code : undefined
+}
+
+function addressProblemCode({ warning }: Case): Code | undefined {
+  return isAddressProblem(warning) ? warning.code : undefined
 }
 
 /** True if this node is a balancer, and its HAProxy neither works nor starts. */

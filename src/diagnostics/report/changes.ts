@@ -3,7 +3,7 @@ import { columnsOf, type HistoryRecord, type ReportChange } from '../../api/inde
 import type { JournalRecord } from '../../journal/index.ts'
 import { ON_HARM } from './on-harm.ts'
 
-export const CHANGE_KINDS = ['harm', 'command', 'agent', 'member', 'scale'] as const
+export const CHANGE_KINDS = ['harm', 'command', 'agent', 'member', 'scale', 'address'] as const
 const CHANGES_MIN = 5
 const CHANGES_MAX = 50
 const HOUR_MS = 3_600_000
@@ -61,6 +61,8 @@ export class Changes {
     }
     if (record.kind === 'scale' && record.after !== undefined)
       return { what, why, who: '', isTrouble: false }
+    if (record.kind === 'address')
+      return { what, why, who: '', isTrouble: record.why.code !== 'vip-moved' }
     if (record.kind === 'agent' && record.event === 'started')
       return { what: `The agent of ${record.node} started`, why, who: '', isTrouble: false }
     if (record.kind === 'member' && (record.event === 'join' || record.event === 'leave')) {

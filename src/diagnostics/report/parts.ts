@@ -1,5 +1,6 @@
 /** Makes the parts of the report from the facts and findings of `muster doctor`. */
 import type {
+  ReportAddress,
   ReportBalancer,
   ReportJob,
   ReportPool,
@@ -9,7 +10,13 @@ import type {
 import { formatAddress, formatCount, groupBy, parseHostPort } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
-import { type CertificateMessage, joinNames } from '../../messages/index.ts'
+import {
+  addressBalancerText,
+  addressUseText,
+  type CertificateMessage,
+  isAddressProblem,
+  joinNames,
+} from '../../messages/index.ts'
 import { type Case, makeCases, poolsOf } from '../findings/cases.ts'
 import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import type { DrainFacts, Facts } from '../findings/facts.ts'
@@ -162,6 +169,30 @@ export function balancersFor(
   )
 }
 
+/** Lists the shared addresses with their balancers. @param moves the number of moves of each address */
+export function sharedAddressesFor(
+  { addresses }: Facts,
+  findings: readonly Finding[],
+  moves: ReadonlyMap<string, number>,
+): ReportAddress[] {
+  return addresses.map((address, index) => {
+    const { ip, holders } = address
+    // A problem of all addresses is shown only at the first one.
+    const isMinorProblem = ({ severity, about: { warning } }: Finding) =>
+      severity !== 'wrong' &&
+      isAddressProblem(warning) &&
+      ('ip' in warning ? warning.ip === ip : index === 0)
+    const balancers = address.balancers.map(balancer => {
+      const { name, role, usefulness, isSilent } = balancer
+      const isWell =
+        ['ready', 'drained', 'leaving'].includes(usefulness) && role !== 'fault' && !isSilent
+      return { name, role, note: addressBalancerText(address, balancer), needsLook: !isWell }
+    })
+    const notes = findings.filter(isMinorProblem).map(sentenceOf)
+    return { ip, holders, moves: moves.get(ip) ?? 0, balancers, notes }
+  })
+}
+
 /** Lists the addresses on which HAProxy takes requests, such as `:443`. */
 export function addressesFor({ frontends }: BalancerSettings): string[] {
   const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
@@ -222,10 +253,11 @@ export function jobsFor(facts: Facts): ReportJob[] {
   return [...drains.map(drainJob), ...stops, ...starts]
 }
 
-function drainJob({ server, pool, by, reason, sessions, heldBack }: DrainFacts): ReportJob {
-  const isDone = sessions === 0 && heldBack === undefined
-  const progress =
-    heldBack === undefined ? `${formatCount(sessions, 'request')} left` : 'still in traffic'
+function drainJob({ server, pool, by, reason, sessions, heldBack, addresses }: DrainFacts): ReportJob {
+  const usesAddress = addresses !== undefined && (addresses.held > 0 || addresses.connections !== 0)
+  const isDone = sessions === 0 && heldBack === undefined && !usesAddress
+  const left = usesAddress ? addressUseText(addresses) : `${formatCount(sessions, 'request')} left`
+  const progress = heldBack === undefined ? left : 'still in traffic'
   const query = new URLSearchParams({ server, ...(pool === undefined ? {} : { pool }) })
   return {
     title: isDone ? `${server} is drained` : `Draining ${server}`,

@@ -17,7 +17,7 @@ import {
   sumOf,
 } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/index.ts'
-import type { Journal } from '../../journal/index.ts'
+import type { Journal, JournalRecord } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { Reading } from '../traffic/traffic-meter.ts'
 import type { AgentConfig } from '../../config/index.ts'
@@ -89,6 +89,9 @@ export class Reporter {
   #askedAtMs = Number.NEGATIVE_INFINITY
   /** Members with a server that fails its checks. */
   #downMembers = new Set<string>()
+  /** Shared address → the number of its moves. */
+  readonly #moves = new Map<string, number>()
+  #addressesJson = '[]'
   /** Passes never overlap, so that an older one cannot overwrite a newer one. */
   readonly #passQueue = new JobQueue()
   #passLoop: Promise<void> | undefined
@@ -121,6 +124,7 @@ export class Reporter {
     // Each change of a member, a service or a server has a record.
     scope.defer(journal.listeners.add(wake))
     scope.defer(journal.listeners.add(record => this.#changes.add(record)))
+    scope.defer(journal.listeners.add(record => this.#countMove(record)))
     scope.defer(sources.serf.onChange(wake))
     scope.defer(
       supervisor.onChange(({ owner, state }) => {
@@ -223,7 +227,7 @@ export class Reporter {
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
     const isQuiet = this.#own.effect === 'none' && jobs.length === 0 && !showsRate
     const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : areServersDue
-    if (mayChangeHeadline || isPassDue) this.wake()
+    if (this.#haveAddressesChanged() || mayChangeHeadline || isPassDue) this.wake()
     if (areServersDue && reading !== undefined)
       await balancing.traffic.readServers().catch(ignoreHaproxyError)
     this.#sendTraffic(reading, areServersDue)
@@ -233,6 +237,18 @@ export class Reporter {
       this.#isWatched() || this.#tracker.traffic.isGettingSilent,
     )
     if (this.#bye === undefined) this.#onHarm.update(this.#now().report.verdict)
+  }
+
+  /** The first holder that this agent sees is no move. */
+  #countMove(record: JournalRecord): void {
+    if (record.kind === 'address' && 'from' in record.why && record.why.from !== undefined)
+      this.#moves.set(record.address, (this.#moves.get(record.address) ?? 0) + 1)
+  }
+
+  #haveAddressesChanged(): boolean {
+    const before = this.#addressesJson
+    this.#addressesJson = JSON.stringify(this.#deps.sources.addresses())
+    return this.#addressesJson !== before
   }
 
   #logFailure(failure: unknown): void {
@@ -354,6 +370,9 @@ export class Reporter {
       })),
       addresses: parts.addressesFor(balancing.settings()),
       balancers: parts.balancersFor(facts, all, merged),
+      ...(facts.addresses.length > 0 && {
+        sharedAddresses: parts.sharedAddressesFor(facts, findings, this.#moves),
+      }),
       pools,
       scale: facts.scaled.map(scaleReport),
       routes: parts.routesFor(balancing.settings(), sources.certificates()),

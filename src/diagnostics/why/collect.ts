@@ -1,6 +1,7 @@
 /** Collects the facts for a question from this node and from other agents. */
-import type { DrainReport, HistoryRecord } from '../../api/index.ts'
-import { type Clock, deferred, formatAddress } from '../../base/index.ts'
+import type { AddressReport, DrainReport, HistoryRecord } from '../../api/index.ts'
+import { type Clock, deferred, formatAddress, ipToBytes } from '../../base/index.ts'
+import { addressUseOf } from '../../drain/index.ts'
 import type { ServerStatus } from '../../haproxy/index.ts'
 import type { JournalQuery } from '../../journal/index.ts'
 import { appliesTo, memberOf, operatorOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
@@ -31,7 +32,7 @@ const TOGETHER_MS = 30_000
 /** Members that failed longer ago do not count as failed together. */
 const TOGETHER_AGE_MS_MAX = 3_600_000
 /** The kinds of records about this node as a whole. */
-const NODE_RECORDS = ['receipt', 'command', 'guard', 'service'] as const
+const NODE_RECORDS = ['receipt', 'command', 'guard', 'service', 'address'] as const
 
 /**
  * @param searchTerm a name or an address; undefined: this node, and all servers that it knows
@@ -62,7 +63,7 @@ export async function collectFacts(
     searchTerm === undefined
       ? { kinds: NODE_RECORDS }
       : { subject: nameInJournal(searchTerm, own.servers) }
-  const [others, drains, records, balancerFacts, scaled] = await Promise.all([
+  const [others, drains, records, balancerFacts, scaled, addresses] = await Promise.all([
     isQuick
       ? [{ answers: sources.others.lastAnswers(), silent: [] }]
       : askOthers(sources, members, own, sharedName),
@@ -70,6 +71,7 @@ export async function collectFacts(
     isQuick ? [] : readRecords(sources, recordQuery),
     readBalancerFacts(sources, isQuick),
     isQuick ? known : sources.overview.ask(searchTerm),
+    readAddresses(sources, searchTerm),
   ])
   const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
   const all = [own, ...others.flatMap(({ answers }) => [...answers.values()])]
@@ -82,6 +84,7 @@ export async function collectFacts(
     services: all.flatMap(agent => agent.services),
     pools: all.flatMap(agent => agent.pools),
     drains,
+    addresses,
     scaled,
     nowMs: clock.wallMs(),
     records,
@@ -148,7 +151,7 @@ function askOthers(
 }
 
 /** Returns the drains that this balancer has stored, with its own open requests. */
-function localDrains({ balancer }: Sources, { servers }: AgentFacts): DrainFacts[] {
+function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
   return (balancer?.drains.active() ?? []).map(record => {
     const drained = servers.filter(({ pool, name, address }) =>
       appliesTo(record, toNamedServer(pool, name, address)),
@@ -165,6 +168,7 @@ function localDrains({ balancer }: Sources, { servers }: AgentFacts): DrainFacts
       heldBack: record.forced
         ? undefined
         : drained.find(server => balancer?.drains.isSuspendedIn(server.pool))?.pool,
+      addresses: record.pool === undefined ? addressUseOf(addresses(), record.server) : undefined,
       silent: [],
     }
   })
@@ -173,6 +177,13 @@ function localDrains({ balancer }: Sources, { servers }: AgentFacts): DrainFacts
 async function readDrains({ serf, clock, drains }: Sources): Promise<readonly DrainReport[]> {
   if (balancersIn(serf).length === 0) return [] // only balancers drain servers
   return (await withLimit(clock, drains())) ?? []
+}
+
+async function readAddresses(sources: Sources, searchTerm = ''): Promise<readonly AddressReport[]> {
+  const { serf, clock, balancer } = sources
+  if (balancer !== undefined) return sources.addresses()
+  const mayBeAboutOne = ipToBytes(searchTerm) !== undefined || balancersIn(serf).includes(searchTerm)
+  return (mayBeAboutOne && (await withLimit(clock, sources.askForAddresses()))) || []
 }
 
 async function readRecords({ clock, journal }: Sources, query: JournalQuery): Promise<HistoryRecord[]> {

@@ -1,6 +1,7 @@
 /** Formats the facts behind the findings for the API. */
-import { placesOf, type WhyEvidence, type WhyFact } from '../../api/index.ts'
+import { type AddressReport, placesOf, type WhyEvidence, type WhyFact } from '../../api/index.ts'
 import type { GuardReport } from '../../pool/index.ts'
+import { addressesIn } from '../findings/addresses.ts'
 import type {
   BalancerFacts,
   DrainFacts,
@@ -10,7 +11,7 @@ import type {
   ServerFacts,
   ServiceFacts,
 } from '../findings/facts.ts'
-import { toOneLine, toSentence } from '../../messages/index.ts'
+import { addressBalancerText, toOneLine, toSentence } from '../../messages/index.ts'
 import { findReplicas, type Replicas } from '../../scaling/index.ts'
 import { scaleReport } from './scale.ts'
 
@@ -41,6 +42,7 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
   const replicas = facts.isAboutService ? undefined : findReplicas(facts.scaled, searchTerm)
   return [
     ...(replicas === undefined ? [] : [replicaEvidence(node, replicas)]),
+    ...addressesIn(facts).map(address => addressEvidence(node, address)),
     ...services.flatMap(serviceEvidence),
     ...members.map(member => memberEvidence(facts, member)),
     ...servers.flatMap(serverEvidence),
@@ -69,6 +71,14 @@ function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {
     need,
     hosts: placesOf(hosts),
   })
+}
+
+function addressEvidence(node: string, address: AddressReport): WhyEvidence {
+  const { ip, holders, movingTo } = address
+  const balancers = address.balancers.map(
+    balancer => `${balancer.name}: ${balancer.role}, ${addressBalancerText(address, balancer)}`,
+  )
+  return block('shared address', ip, node, { holders, movingTo, balancers })
 }
 
 function serviceEvidence(service: ServiceFacts): WhyEvidence[] {

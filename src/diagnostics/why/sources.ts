@@ -1,4 +1,4 @@
-import type { DrainReport } from '../../api/index.ts'
+import type { AddressReport, DrainReport } from '../../api/index.ts'
 import type { Clock, Log } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Overview } from '../../scaling/index.ts'
@@ -39,6 +39,8 @@ export interface Sources {
   readonly drains: () => Promise<readonly DrainReport[]>
   /** The shared addresses. Empty if this node is not a balancer. */
   readonly addresses: () => readonly AddressStatus[]
+  /** Asks the balancers for the shared addresses. Empty if none answers. */
+  readonly askForAddresses: () => Promise<readonly AddressReport[]>
   /** Undefined if this node is not a balancer. */
   readonly balancer: BalancerSource | undefined
   /** Returns the error in the configuration files that prevents applying them, if any. */

@@ -92,6 +92,7 @@ function sources(...others: SerfMember[]): Sources {
     certificates: () => [],
     keyWarnings: () => [],
     addresses: () => [],
+    askForAddresses: async () => [],
     fileProblem: async () => undefined,
   }
 }

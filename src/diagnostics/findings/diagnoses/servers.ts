@@ -2,6 +2,7 @@
 import {
   age,
   type CodedMessage,
+  addressUseText,
   count,
   ifKnown,
   quoteLine,
@@ -116,8 +117,12 @@ export const SERVER_DIAGNOSES = {
   drained: {
     severity: 'wished',
     sentence: about => {
-      const { sessions, silent, server } = about.drain ?? {}
-      return say`${wasDrained(about)}: ${count(sessions, 'open session')}${ifKnown`, no answer from ${silent}`}; to undo: muster drain --undo ${server}`
+      const { sessions, silent, server, addresses } = about.drain ?? {}
+      const left =
+        addresses && about.server === undefined
+          ? addressUseText(addresses)
+          : count(sessions, 'open session')
+      return say`${wasDrained(about)}: ${left}${ifKnown`, no answer from ${silent}`}; to undo: muster drain --undo ${server}`
     },
     cause: ({ name, drain }) =>
       say`${name} was drained by ${drain?.by}${ifKnown`: ${quoteLine(drain?.reason)}`}`,

@@ -3,6 +3,7 @@
  * To add a diagnosis: write its row into one of these files, its rule into `../rules.ts`, and its
  * line for users into docs/why.md. Scripts compare the codes, so a code never changes.
  */
+import { ADDRESS_DIAGNOSES } from './addresses.ts'
 import { CHECK_DIAGNOSES } from './checks.ts'
 import type { Diagnosis } from './diagnosis.ts'
 import { MEMBER_DIAGNOSES } from './members.ts'
@@ -20,6 +21,7 @@ const ROWS = {
   ...POOL_DIAGNOSES,
   ...REPLICA_DIAGNOSES,
   ...NODE_DIAGNOSES,
+  ...ADDRESS_DIAGNOSES,
 }
 
 /** The code of a diagnosis, such as `crashed`. */

@@ -119,6 +119,7 @@ export async function connectRpc(
  * message), RpcAuthError, RpcClosedError, RpcTimedOutError or RpcProtocolError.
  */
 export class RpcClient implements Disposable {
+  readonly #answerTimeoutMs: number
   readonly #connection: RpcConnection
 
   /** @param signal closes the connection */
@@ -127,6 +128,7 @@ export class RpcClient implements Disposable {
     options: { readonly clock: Clock; readonly answerTimeoutMs: number },
     signal?: AbortSignal,
   ) {
+    this.#answerTimeoutMs = options.answerTimeoutMs
     this.#connection = new RpcConnection(socket, options, signal)
   }
 
@@ -149,9 +151,12 @@ export class RpcClient implements Disposable {
     return decode(body, fields => count.decode(fields.get('Num')))
   }
 
-  /** The agent leaves the cluster, answers, and stops. */
-  async leave(): Promise<void> {
-    await this.#call('leave', {})
+  /**
+   * The agent leaves the cluster, answers, and stops.
+   * @param extraMs the answer may take this much longer than other answers
+   */
+  async leave(extraMs = 0): Promise<void> {
+    await this.#call('leave', {}, { timeoutMs: this.#answerTimeoutMs + extraMs })
   }
 
   async forceLeave(node: string, prune = false): Promise<void> {

@@ -1,0 +1,32 @@
+/** Finds what a question about a shared address, or about a balancer that shares one, must show. */
+import type { AddressReport } from '../../api/index.ts'
+import { ipFromBytes, ipToBytes } from '../../base/index.ts'
+import { isAddressProblem } from '../../messages/index.ts'
+import type { AddressProblem } from '../../vip/index.ts'
+import type { Facts } from './facts.ts'
+
+/** Returns the addresses that the search term names, or whose balancer it names. Without a term: all. */
+export function addressesIn({ addresses, searchTerm }: Facts): readonly AddressReport[] {
+  if (searchTerm === undefined) return addresses
+  const bytes = ipToBytes(searchTerm)
+  return addresses.filter(
+    ({ ip, balancers }) =>
+      (bytes !== undefined && ip === ipFromBytes(bytes)) ||
+      balancers.some(({ name }) => name === searchTerm),
+  )
+}
+
+/** Returns the problems that concern an address. A node that is not a balancer sees only the number of holders. */
+export function problemsOf({ ip, holders }: AddressReport, facts: Facts): AddressProblem[] {
+  const known = facts.cluster.warnings.filter(isAddressProblem)
+  if (facts.balancer !== undefined)
+    return known.filter(problem => !('ip' in problem) || problem.ip === ip)
+  if (holders.length === 0) return [{ code: 'vip-no-holder', ip }]
+  return holders.length === 1 ? [] : [{ code: 'vip-two-holders', ip, holders, agoMs: 0 }]
+}
+
+/** Returns the address or the balancer that a headline names. Undefined: this node. */
+export function subjectOfProblem(problem: AddressProblem): string | undefined {
+  if (problem.code === 'vip-two-holders' || problem.code === 'vip-no-holder') return problem.ip
+  return 'balancer' in problem ? problem.balancer : undefined
+}

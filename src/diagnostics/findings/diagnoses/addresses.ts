@@ -1,0 +1,75 @@
+/** Diagnoses of the addresses that balancers share. */
+import { addressSummary, MISSING, say } from '../../../messages/index.ts'
+import type { Case } from '../cases.ts'
+import { type Diagnosis, DOCTOR, has, shell, warningSentence } from './diagnosis.ts'
+
+/** The balancer works, but only at its own addresses. The name is that of the node. */
+const CANNOT_HOLD: Diagnosis = {
+  severity: 'wrong',
+  isCertain: true,
+  sentence: warningSentence,
+  headline: { present: 'cannot hold a shared address', past: 'could not hold a shared address' },
+  balancerNote: 'cannot hold address',
+  advice: ({ facts }) => [say`Do that on ${facts.node}, then look again.`, DOCTOR],
+}
+
+export const ADDRESS_DIAGNOSES = {
+  'shared-address': {
+    severity: 'ok',
+    sentence: ({ address }) => (address === undefined ? MISSING : addressSummary(address)),
+  },
+  'vip-two-holders': {
+    // Afterwards, `status` still names both holders for some minutes.
+    severity: about => (isOver(about) ? 'wished' : 'wrong'),
+    isNotice: true,
+    isCertain: true,
+    priority: 0,
+    effect: 'two-holders',
+    sentence: warningSentence,
+    headline: has('more than one holder'),
+    cause: ({ name, warning }) =>
+      say`${warning?.code === 'vip-two-holders' ? warning.holders : undefined} hold ${name} at the same time`,
+    advice: ({ name }) => ['See which machines answer for it, from another host.', proof(name)],
+  },
+  'vip-no-holder': {
+    severity: 'wrong',
+    isCertain: true,
+    priority: 0,
+    effect: 'no-holder',
+    sentence: warningSentence,
+    headline: has('no holder'),
+    cause: ({ name }) => say`No balancer holds ${name}`,
+    advice: () => ['See what keeps each balancer from it, on that host.', DOCTOR],
+  },
+  'vip-vrrp-blocked': {
+    severity: 'wrong',
+    sentence: warningSentence,
+    headline: { present: ['gets no VRRP packets', 'get no VRRP packets'], past: 'got no VRRP packets' },
+  },
+  'vip-balancer-silent': {
+    severity: 'wrong',
+    sentence: warningSentence,
+    headline: { present: ['shares no address', 'share no address'], past: 'shared no address' },
+  },
+  'vip-move-breaks': { severity: 'wished', isWarning: true, sentence: warningSentence },
+  'vip-taken': CANNOT_HOLD,
+  'vip-no-interface': CANNOT_HOLD,
+  'vip-program-missing': CANNOT_HOLD,
+  'vip-no-rights': CANNOT_HOLD,
+  'vip-router-id-taken': CANNOT_HOLD,
+  'vip-keepalived-fails': {
+    ...CANNOT_HOLD,
+    headline: { prefix: 'keepalived on', present: 'has failed', past: 'had failed' },
+    balancerNote: 'keepalived failed',
+    advice: ({ facts }) => [say`Read its log on ${facts.node}.`, 'muster logs keepalived'],
+  },
+} satisfies Record<string, Diagnosis>
+
+function isOver({ warning }: Case): boolean {
+  return warning?.code === 'vip-two-holders' && warning.agoMs > 0
+}
+
+/** IPv6 has no ARP. */
+function proof(ip: string): string {
+  return ip.includes(':') ? DOCTOR : shell`arping -c 2 ${ip}`
+}
