@@ -5,7 +5,13 @@ import { delimiter, join } from 'node:path'
 import { Writable } from 'node:stream'
 import { expect, test, vi } from 'vitest'
 import { parse } from 'yaml'
-import { ApiResponseError, type ApiBackend, type RequestOf, NotFoundError } from '../api/index.ts'
+import {
+  ApiResponseError,
+  type ApiBackend,
+  type RequestOf,
+  NotFoundError,
+  RefusedError,
+} from '../api/index.ts'
 import { startApi } from '../api/server.ts'
 import { silentLog } from '../base/index.ts'
 import { checkCommand, withTwoDashes } from './options/arguments.ts'
@@ -14,6 +20,7 @@ import { exitCodeOf } from './output/exit.ts'
 import { runImport, takeOverHaproxy } from './commands/import.ts'
 import { createLog, formatRecord } from './host/log.ts'
 import { runLogs } from './commands/logs.ts'
+import { runMove } from './commands/move-address.ts'
 import { runApply } from './commands/apply.ts'
 import { runRollback } from './commands/rollback.ts'
 import { runMuster } from './program.ts'
@@ -333,4 +340,43 @@ test('the agent continues when nobody reads its log any more', async () => {
   expect(await broke).toMatchObject({ code: 'EPIPE' })
   expect(() => log.info({}, 'still there')).not.toThrow()
   expect(out.listenerCount('error')).toBe(1)
+})
+
+/** This agent holds 10.0.0.50 and 10.0.0.51, and lb-2 holds 10.0.0.52. @param refused cannot move */
+function threeAddresses(moved: string[], refused?: string) {
+  const balancers = [{ name: 'web-1' }, { name: 'lb-2' }]
+  const addresses = ['web-1', 'web-1', 'lb-2'].map((holder, index) => ({
+    ip: `10.0.0.5${index}`,
+    holders: [holder],
+    balancers,
+  }))
+  return {
+    'GET /v1/status': () => ({ node: 'web-1' }),
+    'GET /v1/addresses': () => ({ addresses }),
+    'POST /v1/move-address': (request: RequestOf<'POST /v1/move-address'>) => {
+      if (request.address === refused) throw new RefusedError('it would break connections')
+      if (!request['dry-run']) moved.push(request.address)
+      return { ip: request.address, from: 'web-1', to: 'lb-2' }
+    },
+  }
+}
+
+test('move-address moves the addresses of this balancer, and prints the way back for each', async () => {
+  const moved: string[] = []
+  const run = (socket: string) => runMove({ socket, wait: false }, undefined)
+  const { stderr, exit } = await toldBy(threeAddresses(moved), run)
+  expect([exit, moved]).toEqual([0, ['10.0.0.50', '10.0.0.51']])
+  expect(stderr).toContain('to move it back: muster move-address web-1 --address 10.0.0.51')
+})
+
+test('move-address moves nothing if one move is refused, or a name is wrong', async () => {
+  const moved: string[] = []
+  const move = (to: string | undefined, options = {}) =>
+    toldBy(threeAddresses(moved, '10.0.0.51'), socket =>
+      runMove({ socket, wait: false, ...options }, to),
+    )
+  await expect(move(undefined)).rejects.toThrow(RefusedError)
+  await expect(move('lb-9')).rejects.toThrow('lb-9 is not among the balancers')
+  await expect(move('lb-2', { address: '' })).rejects.toThrow(UsageError)
+  expect(moved).toEqual([])
 })

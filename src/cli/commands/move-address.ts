@@ -44,7 +44,8 @@ interface MoveOptions extends ApiOptions {
 /** The setting `balancer.failover.drain` has the same default. */
 const TIMEOUT_DEFAULT = '60s'
 
-async function runMove(options: MoveOptions, to: string | undefined): Promise<void> {
+/** Moves the addresses, and waits for the connections of their old holders. */
+export async function runMove(options: MoveOptions, to: string | undefined): Promise<void> {
   const socket = socketOf(options)
   const { reason } = reasonParams(options)
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)

@@ -145,6 +145,19 @@ export const REPORTS = {
       { sentence: 'api-1 answers slowly', server: 'api/api-1:3000' },
     ],
     balancers: [{ name: 'lb-1' }, { name: 'lb-2', problem: 'does not answer' }, { name: 'lb-3' }],
+    sharedAddresses: [
+      {
+        ip: '10.0.0.50',
+        holders: ['lb-1', 'lb-3'],
+        moves: 2,
+        balancers: [
+          { name: 'lb-1', role: 'holder', note: 'ready', needsLook: false },
+          { name: 'lb-2', role: 'backup', note: 'its agent does not answer', needsLook: true },
+          { name: 'lb-3', role: 'holder', note: 'ready', needsLook: false },
+        ],
+        notes: ['the address can move, but a planned move would break open connections'],
+      },
+    ],
     pools: [
       pool('web', 3, { 2: { ...crashed, unreachable: 'the ring has no key' } }),
       pool('api', 2, { 1: { needsLook: true, note: 'slow' }, 2: { member: undefined } }),
@@ -210,6 +223,15 @@ export const REPORTS = {
     problems: Array.from({ length: 20 }, (_, index) => ({ sentence: index + bad })),
     next: { advice: bad, command: bad },
     addresses: [bad, ':1', ':2'],
+    sharedAddresses: [
+      {
+        ip: bad,
+        holders: [bad],
+        moves: 0,
+        balancers: [{ name: bad, role: bad, note: bad, needsLook: true }],
+        notes: [bad],
+      },
+    ],
     balancers: [{ name: bad, problem: bad }],
     pools: [
       { ...pool('web', 3, { 2: { ...crashed, name: bad, note: bad, sentence: bad } }), name: bad },
