@@ -49,7 +49,7 @@ function startHook(rest = '') {
     touch: (name: string) => writeFileSync(join(directory, name), ''),
     untilCalls: (...wanted: string[]) => until(() => expect(calls()).toEqual(wanted)),
     untilSuccesses: (count: number) => until(() => expect(successes).toBe(count)),
-    moveTo(to: string | undefined) {
+    moveTo: (to: string | undefined) => {
       status = [{ ip: IP, holders: to === undefined ? [] : [to], movingTo: undefined, balancers: [] }]
       if (to !== undefined) onMove({ ip: IP, from: undefined, to, cause: 'failover' })
     },
