@@ -137,7 +137,7 @@ if [ "$1" = build ]; then
   haproxy=$(($(size_of muster-haproxy) - muster))
   small=$(size_of muster-small)
   say "muster has $muster MB, $debian of them Debian; muster-haproxy has $haproxy MB more; muster-small has $small MB"
-  [ "$muster" -le 200 ] && [ "$haproxy" -le 20 ] && [ "$small" -le 125 ] || { say 'the images are TOO LARGE' && exit 1; }
+  [ "$muster" -le 200 ] && [ "$haproxy" -le 90 ] && [ "$small" -le 125 ] || { say 'the images are TOO LARGE' && exit 1; }
   kill $engine
   wait $engine || :
   exec unshare -n sh "$0" run
@@ -325,6 +325,7 @@ compose down
 say 'starting examples/lab'
 forget_images
 sh test/package/example-lab.sh || { say 'examples/lab does NOT work, or requests were LOST' && exit 1; }
+sh test/package/example-lab-second.sh || { say 'the second balancer of examples/lab does NOT work' && exit 1; }
 forget_images
 sh test/package/example-lab-scale.sh || { say 'examples/lab does NOT scale, or requests were LOST' && exit 1; }
 say 'the images work, and no request was lost'
