@@ -42,6 +42,7 @@ import {
   manageServices,
   replaceOutdatedServices,
 } from './components/services.ts'
+import { shareSettings } from './components/shared-settings.ts'
 
 /**
  * Starts the parts of the agent, one in each line. A new capability is one more line.
@@ -97,7 +98,16 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring })
   const overview = showReplicas(node, { overrides, scaling, scheduler })
-  await startDiagnostics(node, { ...balancer, addresses, configuring, drains, deploys, overview })
+  const compareSettings = shareSettings(node, { ...balancer, configuring })
+  await startDiagnostics(node, {
+    ...balancer,
+    compareSettings,
+    addresses,
+    configuring,
+    drains,
+    deploys,
+    overview,
+  })
   await listenForRpc(node, agent)
   components.openApi(node)
 

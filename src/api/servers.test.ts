@@ -132,13 +132,13 @@ const FOR_AGENTS = [
   'POST /v1/restart',
 ]
 
-test('the unix socket answers all requests, except a login and the one for private keys', async () => {
+test('the unix socket answers all requests, except a login and those for other balancers', async () => {
   const allowed = await allowedBy(raw => statusOn(socketPath, raw))
   expect(
     Object.keys(ROUTES)
       .filter(endpoint => !allowed.includes(endpoint))
       .sort(),
-  ).toEqual(['GET /v1/certificates', 'POST /v1/login'])
+  ).toEqual(['GET /v1/balancer-settings', 'GET /v1/certificates', 'POST /v1/login'])
 })
 
 test('a stranger may do nothing, a viewer may read, and an operator may also drain, restart and scale', async () => {
@@ -152,7 +152,9 @@ test('a stranger may do nothing, a viewer may read, and an operator may also dra
 
 test('another agent may read and restart, gets certificates only with the balancer key, and cannot ask a third one', async () => {
   expect(await allowedForAgent(RING_KEY)).toEqual(FOR_AGENTS.toSorted())
-  expect(await allowedForAgent(BALANCER_KEY)).toEqual([...FOR_AGENTS, 'GET /v1/certificates'].sort())
+  expect(await allowedForAgent(BALANCER_KEY)).toEqual(
+    [...FOR_AGENTS, 'GET /v1/balancer-settings', 'GET /v1/certificates'].sort(),
+  )
   expect(await allowedForAgent(BALANCER_KEY, '?node=lb')).toEqual([])
 })
 

@@ -10,6 +10,14 @@ export { type AgentConfig, type ConfigInput, loadConfig, withoutDefaults } from 
 export { ConfigError } from './problems.ts'
 export { facilityNumber } from './schema.ts'
 export { SETTINGS } from './settings.ts'
+export {
+  differingSettings,
+  type LeftOutSetting,
+  leftOutOf,
+  ownSharedSettings,
+  readSharedSettings,
+  type SharedSettings,
+} from './shared-settings.ts'
 export { readEnvFiles } from './env-files.ts'
 export { settingChanges } from './changes.ts'
 export { ownAddressesText, watchAddress } from './drivers/own-address.ts'

@@ -569,7 +569,7 @@ test('if another process uses the address, the error says so before anything is 
   expect(haproxyProcess.status().state).toBe('stopped')
 })
 
-test('a second balancer starts before it has the shared address, if the bind line says transparent', async () => {
+test('a balancer starts before its host has the address of a frontend, if the bind line says transparent', async () => {
   const port = freshPort()
   const bind = [`127.0.21.1:${port}`, `192.0.2.1:${port} transparent`]
   const { start } = await rig({ frontends: frontendsOf({ www: { bind, pool: 'web' } }) }, { port })

@@ -297,6 +297,13 @@ export type Warning =
   /** Another balancer sees more harm than this one. */
   | { readonly code: 'other-balancer'; readonly balancer: string; readonly trouble: string }
   | BalancerProblem
+  /** Another balancer has other values in the settings `paths`. `isSharing`: one of the two has a shared address. */
+  | {
+      readonly code: 'settings-differ'
+      readonly balancer: string
+      readonly paths: readonly string[]
+      readonly isSharing: boolean
+    }
   /** A rollback to this generation of the configuration is in force. */
   | { readonly code: 'rolled-back'; readonly generation: number }
 

@@ -159,6 +159,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run muster restart ${unready?.[0]?.name}, or apply another configuration`,
   'rolled-back': ({ generation }) =>
     say`an operator went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
+  'settings-differ': ({ balancer, paths, isSharing }) =>
+    say`balancer ${balancer} and this one differ in ${paths}${isSharing ? ', so a move of the shared address can change what visitors get' : ''}. To make them alike, edit muster.yaml on one of them, and run there: muster apply`,
   'failover-hook-fails': ({ ip, isHolder, exitStatus, output }) =>
     say`balancer.failover.hook fails for ${ip} (${exitStatus === undefined ? 'no end within 30 s, or killed' : say`exit status ${exitStatus}`}${ifKnown`: ${quoteLine(output)}`}). ${isHolder ? 'This balancer holds the address, but visitors may not reach it' : 'This balancer does not hold the address, but visitors may still be sent here'}. The agent keeps trying; repair the command`,
   'container-labels': ({ container, problems }) => say`container ${container}: ${problems}`,

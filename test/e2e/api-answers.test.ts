@@ -135,6 +135,9 @@ async function useKeys(lb: string, ip: string): Promise<void> {
     toRawRequest('GET /v1/certificates'),
   )
   check('GET /v1/certificates', shared.body)
+  const settings = toRawRequest('GET /v1/balancer-settings')
+  const answer = await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, settings)
+  check('GET /v1/balancer-settings', answer.body)
 }
 
 async function read(socket: string): Promise<void> {

@@ -24,6 +24,7 @@ interface DiagnosedParts extends BalancerParts {
   readonly drains: OperatorDrains
   readonly deploys: ReportedDeploys
   readonly overview: Overview
+  readonly compareSettings: Sources['compareSettings']
 }
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
@@ -70,6 +71,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts): Sources {
     certificates: parts.certificateMessages,
     // After a shutdown of gossip, no balancer can be asked.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
+    compareSettings: parts.compareSettings,
     fileProblem: () => configuring.fileProblem(),
     keyWarnings: () => configuring.keyWarnings(keyring?.primary),
   }

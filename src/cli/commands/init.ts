@@ -1,4 +1,5 @@
 import { openSync } from 'node:fs'
+import { isIPv6 } from 'node:net'
 import { resolve } from 'node:path'
 import { ReadStream } from 'node:tty'
 import { apiRequest } from '../../api/index.ts'
@@ -8,7 +9,7 @@ import { waitForNumber } from '../client/scale-wait.ts'
 import { stopIdleHaproxy } from '../host/idle-haproxy.ts'
 import { shellDirectory } from '../init/host.ts'
 import { askQuestions } from '../init/ask.ts'
-import { assertIsNewHost, CONFIG_FILE, configureHost } from '../init/configure.ts'
+import { assertIsNewHost, CONFIG_FILE, configureHost, DRAFT_FILE } from '../init/configure.ts'
 import { balancerCommand, nextCommand } from '../init/next-command.ts'
 import { DEFAULTS, defaultPort, type InitOptions, parseScale } from '../init/options.ts'
 import type { Setup } from '../init/plan.ts'
@@ -38,6 +39,8 @@ export const command: CommandSpec = {
       '--domain <NAME>',
       "the balancer gets a certificate for this name from Let's Encrypt, and serves HTTPS",
     ),
+    listOption('--address <IP>', 'an address that the balancers share; one of them holds it'),
+    option('--own-settings', 'a further balancer does not copy the settings of the first one'),
     option('--run <COMMAND>', 'the command that starts the application'),
     option('--dir <DIR>', 'the directory of the application (default: the current one)'),
     option(
@@ -93,7 +96,8 @@ async function runInit(typed: TypedOptions): Promise<void> {
   if (process.getuid?.() !== 0)
     throw new UsageError('muster init writes /etc/muster and starts a service: run it with sudo')
   await assertIsNewHost(typed.force === true)
-  const { setup, notes } = await configureHost(await completeOptions(typed))
+  const { setup, notes, isDraft } = await configureHost(await completeOptions(typed))
+  if (isDraft) return reportDraft(typed, notes)
   printMessage([`wrote ${CONFIG_FILE}`, ...notes].join('\n'))
   const isStarted = await startUnit()
   if (!isStarted) printMessage('systemd has no unit muster here. To start the agent: muster agent')
@@ -119,6 +123,16 @@ async function runInit(typed: TypedOptions): Promise<void> {
   print(nextBalancer)
 }
 
+function reportDraft(typed: TypedOptions, notes: readonly string[]): void {
+  const next = `mv ${DRAFT_FILE} ${CONFIG_FILE} && systemctl enable --now muster`
+  const why = 'the agent is not started, because visitors would miss what was not copied'
+  const how = `Complete the lines with NOT COPIED in ${DRAFT_FILE}. Then:`
+  printMessage([`wrote ${DRAFT_FILE}`, ...notes, `${why}. ${how}`].join('\n'))
+  if (formatOf(typed) === 'json') printJson({ config: DRAFT_FILE, notes, isStarted: false, next })
+  else print(next)
+  process.exitCode = EXIT.failed
+}
+
 /** Asks a person only if no option says what this host does. */
 async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
   const scale = typed.scale === undefined ? undefined : parseScale(typed.scale)
@@ -128,7 +142,7 @@ async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
       : (toInteger('port', typed.port, 1, 65_535) ?? defaultPort({ scale }))
   const dir = resolve(shellDirectory(), typed.dir ?? '.')
   const balancer =
-    typed.balancer === true || typed.listen !== undefined || (typed.domain?.length ?? 0) > 0
+    typed.balancer === true || [typed.listen, typed.domain, typed.address].some(given => given?.length)
   const options = { ...DEFAULTS, ...typed, ...(await givenKeys(typed)), balancer, port, scale, dir }
   if (balancer || options.run !== undefined) return options
   if (process.stdin.isTTY) return { ...options, ...(await askQuestions(options)) }
@@ -180,6 +194,8 @@ async function repairText(): Promise<string> {
   return `to repair it: ${how}. The same setting as an option of muster init: ${option}`
 }
 
-function siteUrl({ bind, listen }: Setup): string {
-  return `http://${listen.startsWith(':') ? bind : ''}${listen}/`.replace(/:80\/$/, '/')
+function siteUrl({ bind, listen, address }: Setup): string {
+  const ip = address[0] ?? bind
+  const host = isIPv6(ip) ? `[${ip}]` : ip
+  return `http://${listen.replace(/^(?:\*|0\.0\.0\.0|\[::\])?:/, `${host}:`)}/`.replace(/:80\/$/, '/')
 }

@@ -23,6 +23,8 @@ export class InitRefusedError extends MusterError {
 }
 
 export const CONFIG_FILE = '/etc/muster/muster.yaml'
+/** Has the configuration until a person has completed it. No agent reads this file. */
+export const DRAFT_FILE = `${CONFIG_FILE}.draft`
 
 /**
  * @param force allows a configuration, but no agent
@@ -38,24 +40,25 @@ export async function assertIsNewHost(force: boolean, root = '/'): Promise<void>
 }
 
 /**
- * Writes `muster.yaml`.
+ * Writes `muster.yaml`. Writes only a draft if visitors would miss a setting that was not copied.
  * @param root the directory with the host's files. Only tests have another one than `/`
  * @throws InitRefusedError, or ConfigError if a value is invalid. Then nothing was written
  */
 export async function configureHost(
   options: InitOptions,
   root = '/',
-): Promise<Pick<InitPlan, 'setup'> & { readonly notes: readonly string[] }> {
+): Promise<Pick<InitPlan, 'setup'> & { readonly notes: readonly string[]; readonly isDraft: boolean }> {
   const host = await observeHost(options, root)
   const { problems, notes, setup } = planInit(options, host, newKey)
   if (problems.length > 0) throw new InitRefusedError(problems)
   const text = musterYaml(setup)
-  checkConfig(text)
-  const path = join(root, CONFIG_FILE)
+  const isDraft = setup.copy?.leftOut.some(({ isNeeded }) => isNeeded) === true
+  checkConfig(isDraft ? musterYaml({ ...setup, balancer: false }) : text)
+  const path = join(root, isDraft ? DRAFT_FILE : CONFIG_FILE)
   await makeDirectory(dirname(path))
   if (existsSync(path)) renameSync(path, `${path}.old`)
   await writeFileAtomic(path, text, 0o600) // it has the keys
-  return { setup, notes: notes.map(sentenceFor) }
+  return { setup, notes: notes.map(sentenceFor), isDraft }
 }
 
 /** @throws ConfigError if a value is invalid, for example the key */

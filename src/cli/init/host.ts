@@ -7,6 +7,7 @@ import { hostname, networkInterfaces } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
 import { isPrivate, parseHostPort, portHolders } from '../../base/index.ts'
+import { askForSettings, type ModelFacts } from './model.ts'
 import type { InitOptions } from './options.ts'
 import { observeRing, type RingFacts } from './ring.ts'
 
@@ -24,6 +25,8 @@ export interface HostFacts {
   readonly hasOwnHaproxyConfig: boolean
   readonly app: AppFacts | undefined
   readonly ring: RingFacts | undefined
+  /** Undefined if this host is no further balancer, or copies no settings. */
+  readonly model?: ModelFacts | undefined
 }
 
 export interface PortHolder {
@@ -50,15 +53,18 @@ const run = promisify(execFile)
 /** @param root the directory with the host's files. Only tests have another one than `/` */
 export async function observeHost(options: InitOptions, root = '/'): Promise<HostFacts> {
   const programDirectories = `${process.env['PATH']}:/usr/sbin`.split(':')
+  const ips = await ownIps(options.join[0])
+  const ring = await observeRing(options)
   return {
     name: hostname(),
-    ips: await ownIps(options.join[0]),
+    ips,
     interfaces: interfacesByIp(),
     ports: observePorts(root),
     hasHaproxy: programDirectories.some(directory => existsSync(join(root, directory, 'haproxy'))),
     hasOwnHaproxyConfig: await isHaproxyConfigChanged(root),
     app: await observeApp(options),
-    ring: await observeRing(options),
+    ring,
+    model: await askForSettings(options, ring, options.bind ?? ips[0]),
   }
 }
 

@@ -72,6 +72,12 @@ test('a balancer with --domain serves HTTPS for these names', async () => {
   expect(written().balancer?.frontends['http']?.tls?.hosts).toEqual(['example.org', 'www.example.org'])
 })
 
+test('a balancer with --address shares it, and a wrong address is refused', async () => {
+  await configure({ ...BALANCER, address: ['10.0.0.50', '2001:db8::50'] })
+  expect(written().balancer?.address).toEqual(['10.0.0.50', '2001:db8::50'])
+  await expect(configure({ ...BALANCER, address: ['10.0.0.50/24'] })).rejects.toThrow('prefix length')
+})
+
 test('the options for the readiness check reach the file and the command for the next host', async () => {
   const { setup } = await configure({
     ...BALANCER,

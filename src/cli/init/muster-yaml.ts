@@ -1,7 +1,7 @@
-import { stringify } from 'yaml'
 import { formatAddress } from '../../base/index.ts'
-import { GOSSIP_PORT } from './options.ts'
+import { type Copy, GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
+import { inline, scalar } from './yaml-values.ts'
 
 /** Writes the configuration for a person to read and to change. */
 export function musterYaml(setup: Setup): string {
@@ -10,7 +10,7 @@ export function musterYaml(setup: Setup): string {
     ...(setup.name === undefined ? [] : [`node:\n  name: ${scalar(setup.name)}\n`]),
     clusterSection(setup),
     ...(setup.run === undefined ? [] : [serviceSection(setup, setup.run)]),
-    ...(setup.balancer ? [balancerSection(setup)] : []),
+    ...(setup.balancer ? [setup.copy ? copiedSections(setup.copy) : balancerSection(setup)] : []),
   ]
   return sections.join('\n')
 }
@@ -76,13 +76,14 @@ function readyLines({ ready, readyHost, readyTimeout }: Setup): string[] {
   ]
 }
 
-function balancerSection({ listen, pool, domain, protocol }: Setup): string {
+function balancerSection({ listen, pool, domain, protocol, address }: Setup): string {
   const settings = protocol === undefined ? '{}' : `{ protocol: ${scalar(protocol)} }`
   const tls = `      tls: { hosts: [${domain.map(name => JSON.stringify(name)).join(', ')}] } # Muster gets their certificates
       redirect_to_https: false # set this when HTTPS works
 `
+  const shared = `  address: ${inline(address)} # shared by the balancers: one of them holds it\n`
   return `balancer:
-  frontends:
+${address.length === 0 ? '' : shared}  frontends:
     http:
       bind: ${scalar(listen)}
       pool: ${scalar(pool)}
@@ -91,6 +92,25 @@ ${domain.length === 0 ? '' : tls}  pools:
 `
 }
 
-function scalar(text: string): string {
-  return stringify(text, { lineWidth: 0, blockQuote: false }).trim()
+/** Writes the settings of another balancer. Those that are not copied become comments in their places. */
+function copiedSections({ balancer, settings, leftOut }: Copy): string {
+  const comment = (line: string) => (/^ *#/.test(line) ? line : line.replace(/^ */, '$&#'))
+  const linesOf = (map: object, prefix: string): string[] =>
+    Object.entries(map).flatMap(([key, value]: [string, unknown]) => {
+      const path = `${prefix}${key}`
+      const name = inline(key)
+      if (value === undefined) return []
+      if (leftOut.some(setting => setting.path === path))
+        return [`#${name}: ${inline(value)} # NOT COPIED`]
+      if (typeof value !== 'object' || value === null || Array.isArray(value))
+        return [`${name}: ${inline(value)}`]
+      const lines = linesOf(value, `${path}.`).map(line => `  ${line}`)
+      if (lines.length === 0) return [`${name}: {}`]
+      const block = [`${name}:`, ...lines]
+      if (lines.some(line => !/^ *#/.test(line)) || /^balancer\.pools\.[^.]+$/.test(path)) return block
+      // A map without settings is an error. But without `balancer`, this host would be none.
+      return path === 'balancer' ? [...block, '  watch: false'] : block.map(comment)
+    })
+  const title = `# From the balancer ${inline(balancer)}. To use a line with NOT COPIED, remove the # before it, and before its section`
+  return [title, ...linesOf(settings.written, ''), ''].join('\n')
 }

@@ -1,3 +1,4 @@
+import type { LeftOutSetting, SharedSettings } from '../../config/index.ts'
 import { REPLICAS_MAX } from '../../placement/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 
@@ -14,6 +15,10 @@ export interface InitOptions {
   readonly protocol?: string | undefined
   /** The host names for which the balancer gets certificates. */
   readonly domain: readonly string[]
+  /** The IP addresses that the balancers share. */
+  readonly address: readonly string[]
+  /** True: this balancer does not copy the settings of another one. */
+  readonly ownSettings: boolean
   /** The command that starts the application. Undefined: this host runs none. */
   readonly run?: string | undefined
   /** The absolute path of the application's directory. */
@@ -46,6 +51,13 @@ export interface InitOptions {
   readonly force: boolean
 }
 
+/** The settings of another balancer. */
+export interface Copy {
+  readonly balancer: string
+  readonly settings: SharedSettings
+  readonly leftOut: readonly LeftOutSetting[]
+}
+
 export const DEFAULTS: InitOptions = {
   balancer: false,
   listen: ':80',
@@ -54,6 +66,8 @@ export const DEFAULTS: InitOptions = {
   pool: 'web',
   ready: '/',
   domain: [],
+  address: [],
+  ownSettings: false,
   join: [],
   force: false,
 }

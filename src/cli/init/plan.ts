@@ -1,7 +1,7 @@
 /** Decides what `muster init` writes, or why it writes nothing. */
 import { formatAddress, isPrivate, parseHostPort } from '../../base/index.ts'
 import type { HostFacts } from './host.ts'
-import { GOSSIP_PORT, type InitOptions } from './options.ts'
+import { type Copy, DEFAULTS, GOSSIP_PORT, type InitOptions } from './options.ts'
 import type { Note, InitProblem } from './sentences.ts'
 
 /** The decision of `muster init`, before it writes anything. */
@@ -20,6 +20,8 @@ export interface Setup extends InitOptions {
   readonly gossipPort: number
   /** True if the ring has a balancer. This host may be it. */
   readonly hasBalancer: boolean
+  /** The settings of another balancer. They replace the options for a balancer. */
+  readonly copy?: Copy | undefined
 }
 
 /** @param newKey makes the ring key for the first host, and the balancer key for the first balancer */
@@ -27,8 +29,11 @@ export function planInit(options: InitOptions, host: HostFacts, newKey: () => st
   const hadBalancer = host.ring?.members.some(member => member.isBalancer) === true
   const isFirstBalancer = !hadBalancer && host.ring?.state !== 'silent'
   const balancerKey = options.balancerKey ?? (isFirstBalancer ? newKey() : undefined)
+  const copy = host.model?.state === 'copied' ? host.model : undefined
   const setup = {
     ...options,
+    ...(copy && optionsIn(copy)),
+    copy,
     bind: options.bind ?? host.ips[0] ?? '',
     interface: options.bind === undefined ? host.interfaces?.get(host.ips[0] ?? '') : undefined,
     gossipPort: freeGossipPort(host),
@@ -44,8 +49,51 @@ export function planInit(options: InitOptions, host: HostFacts, newKey: () => st
     ...(options.balancer ? haproxyProblems(setup, host) : []),
     ...appProblems(setup, host),
     ...ringProblems(setup, host),
+    ...modelProblems(host),
   ]
-  return { problems, notes: [...notesOn(setup, host), ...programNotes(host)], setup }
+  const notes = [...notesOn(setup, host), ...programNotes(host), ...copyNotes(options, setup, host)]
+  return { problems, notes, setup }
+}
+
+/** Returns the options that a copy stands for. They name the site, and get into the line for the next balancer. */
+function optionsIn({ settings }: Copy): Pick<InitOptions, 'address' | 'domain' | 'listen'> {
+  const { address, frontends } = settings.parsed.balancer
+  const all = Object.values(frontends)
+  const listen = all.flatMap(({ bind }) => bind)[0]?.split(' ')[0] ?? DEFAULTS.listen
+  return { address, listen, domain: [...new Set(all.flatMap(({ tls }) => tls?.hosts ?? []))] }
+}
+
+function modelProblems({ model }: HostFacts): InitProblem[] {
+  if (model === undefined || model.state === 'copied') return []
+  return [model.problem]
+}
+
+function copyNotes(options: InitOptions, setup: Setup, { ring }: HostFacts): Note[] {
+  const { copy, address, domain, listen } = setup
+  if (copy === undefined) {
+    const mayHaveModel = ring?.state === 'silent' || ring?.members.some(member => member.isBalancer)
+    return options.balancer && !options.ownSettings && mayHaveModel ? [{ code: 'not-copied' }] : []
+  }
+  const { balancer, leftOut, settings } = copy
+  const pool = settings.parsed.balancer.pools[options.pool]
+  const unused = [
+    ...options.address.filter(ip => !address.includes(ip)).map(ip => `--address ${ip}`),
+    ...options.domain
+      .filter(name => !domain.includes(name.toLowerCase()))
+      .map(name => `--domain ${name}`),
+    ...([DEFAULTS.listen, listen].includes(options.listen) ? [] : ['--listen']),
+    ...([undefined, pool?.protocol].some(protocol => protocol === options.protocol)
+      ? []
+      : ['--protocol']),
+    ...(pool === undefined && options.pool !== DEFAULTS.pool && options.run === undefined
+      ? ['--pool']
+      : []),
+  ]
+  return [
+    { code: 'copied', balancer, address },
+    ...leftOut.map(setting => ({ code: 'left-out', balancer, ...setting }) as const),
+    ...(unused.length === 0 ? [] : [{ code: 'unused-options', balancer, unused } as const]),
+  ]
 }
 
 /** Without a port, an agent would use the port of its own `bind`. */
@@ -62,13 +110,13 @@ function freeGossipPort({ ports }: HostFacts): number {
 }
 
 function portProblems(setup: Setup, { ports }: HostFacts): InitProblem[] {
-  const { balancer, listen, run, port, join, key, pool } = setup
+  const { balancer, listen, run, port, join, key, pool, copy } = setup
   const keyOption = key === undefined ? '' : ' --key-file -'
   const importOptions =
     join.length === 0 ? '' : ` --join ${join.join(' --join ')}${keyOption} --pool ${pool}`
   const keyInput = key === undefined || join.length === 0 ? '' : `echo ${key} | `
   const problem = (
-    code: `${'site' | 'https' | 'app'}-port` | 'serf-runs',
+    code: `${'site' | 'https' | 'copied' | 'app'}-port` | 'serf-runs',
     taken: number,
   ): InitProblem[] => {
     const holder = ports.get(taken)
@@ -76,11 +124,21 @@ function portProblems(setup: Setup, { ports }: HostFacts): InitProblem[] {
   }
   const isSerf = ports.get(GOSSIP_PORT)?.process.startsWith('serf ')
   return [
-    ...(balancer ? problem('site-port', Number(/\d+$/.exec(listen)?.[0])) : []),
-    ...(setup.domain.length > 0 ? problem('https-port', 443) : []),
+    ...(copy === undefined ? [] : portsOf(copy).flatMap(taken => problem('copied-port', taken))),
+    ...(balancer && copy === undefined ? problem('site-port', portOf(listen)) : []),
+    ...(setup.domain.length > 0 && copy === undefined ? problem('https-port', 443) : []),
     ...(run === undefined || port === 'auto' ? [] : problem('app-port', port)),
     ...(isSerf ? problem('serf-runs', GOSSIP_PORT) : []),
   ]
+}
+
+function portsOf({ settings }: Copy): number[] {
+  const frontends = Object.values(settings.parsed.balancer.frontends)
+  return [...new Set(frontends.flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])]).map(portOf))]
+}
+
+function portOf(bind: string): number {
+  return Number(/(\d+)(?: |$)/.exec(bind)?.[1])
 }
 
 function haproxyProblems({ force }: Setup, host: HostFacts): InitProblem[] {
@@ -116,7 +174,7 @@ function ringProblems(setup: Setup, host: HostFacts): InitProblem[] {
   const { peer = '', state, members = [] } = host.ring ?? {}
   if (state === 'silent' && key === undefined) return [{ code: 'needs-key', peer }]
   if (state === 'needs-key' || state === 'wrong-key') return [{ code: state, peer }]
-  if (setup.domain.length > 0 && setup.balancerKey === undefined)
+  if (setup.domain.length + setup.address.length > 0 && setup.balancerKey === undefined)
     return [{ code: 'needs-balancer-key' }]
   const ownName = name ?? host.name
   const other = members.find(member => member.name === ownName && member.ip !== bind)

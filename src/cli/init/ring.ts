@@ -15,6 +15,8 @@ export interface RingFacts {
 export interface RingMember {
   readonly name: string
   readonly ip: string
+  /** The port of gossip. */
+  readonly port: number
   readonly isBalancer: boolean
 }
 
@@ -46,8 +48,8 @@ async function askPeer(peer: string, key: string | undefined): Promise<RingFacts
   }
 }
 
-function toMember({ name, addr, meta, state }: PushPullNode): RingMember[] {
+function toMember({ name, addr, port, meta, state }: PushPullNode): RingMember[] {
   if (state >= DEAD) return [] // its name is free
   const isBalancer = hasBalancerRole(decodeTags(meta).tags)
-  return [{ name, ip: ipFromBytes(addr) ?? '', isBalancer }]
+  return [{ name, ip: ipFromBytes(addr) ?? '', port, isBalancer }]
 }

@@ -1,6 +1,8 @@
 /** The problems and notes of `muster init`: each code with its fields and its sentence. */
+import type { LeftOutSetting } from '../../config/index.ts'
 import { ifKnown, say } from '../../messages/index.ts'
 import type { PortHolder } from './host.ts'
+import { inline } from './yaml-values.ts'
 
 /** Why `muster init` writes nothing. */
 export type InitProblem = MessageOf<typeof PROBLEMS>
@@ -24,6 +26,15 @@ export function sentenceFor(message: InitProblem | Note): string {
 
 const BALANCER_KEY = 'It is in /etc/muster/muster.yaml of the other balancers, at balancer_key'
 
+const OWN_SETTINGS = 'To set up this balancer without a copy, add --own-settings'
+
+const NOT_COPIED: Readonly<Record<LeftOutSetting['why'], string>> = {
+  command: 'no host runs a command of another one. Read it, and copy the scripts that it names',
+  code: 'HAProxy could run programs by it. Read it, and copy the files that it names',
+  file: 'it names a file. Copy that by hand',
+  host: 'it may be right only there',
+}
+
 const PROBLEMS = {
   configured:
     '/etc/muster/muster.yaml exists. To change what this host does, edit it and run: muster apply. To begin anew, add --force; the old file is kept as muster.yaml.old',
@@ -33,6 +44,8 @@ const PROBLEMS = {
     say`${process} listens on port ${port}, which the balancer needs.${ifKnown` To stop it: systemctl disable --now ${unit}.`} To use another port: --listen :8080`,
   'https-port': ({ process, port, unit }: TakenPort) =>
     say`${process} listens on port ${port}, which the balancer needs for HTTPS.${ifKnown` To stop it: systemctl disable --now ${unit}`}`,
+  'copied-port': ({ process, port, unit }: TakenPort) =>
+    say`${process} listens on port ${port}, which the settings of the other balancer need.${ifKnown` To stop it: systemctl disable --now ${unit}.`} ${OWN_SETTINGS}`,
   'app-port': ({
     process,
     port,
@@ -74,10 +87,32 @@ const PROBLEMS = {
     say`the ring key is missing: --key-file FILE. To see it, run on ${peer}: muster keys --list`,
   'wrong-key': ({ peer }: { peer: string }) =>
     say`this is not the ring key of ${peer}. To see it, run there: muster keys --list`,
-  'needs-balancer-key': `this balancer needs the balancer key, to share certificates with the others. Put it after the ring key into the file of --key-file. ${BALANCER_KEY}`,
+  'needs-balancer-key': `this balancer needs the balancer key, to share certificates and addresses with the others. Put it after the ring key into the file of --key-file. ${BALANCER_KEY}`,
+  'model-silent': ({
+    balancer,
+    address,
+    detail,
+  }: {
+    balancer: string
+    address: string
+    detail: string
+  }) =>
+    say`the settings of balancer ${balancer} cannot be copied, because its agent does not answer on ${address} (${detail}). Firewalls must let this TCP port through between the balancers. ${OWN_SETTINGS}`,
+  'model-key': ({ balancer }: { balancer: string }) =>
+    say`the settings of balancer ${balancer} cannot be copied, because it has another balancer key, or none. See balancer_key in its /etc/muster/muster.yaml. ${OWN_SETTINGS}`,
+  'model-invalid': ({ balancer }: { balancer: string }) =>
+    say`the settings of balancer ${balancer} cannot be copied, because its answer is not valid here. It may be starting, or have another version: compare muster version on both hosts. ${OWN_SETTINGS}`,
 }
 
 const NOTES = {
+  copied: ({ balancer, address }: { balancer: string; address: readonly string[] }) =>
+    say`copied the settings of balancer ${balancer}${ifKnown`, with the shared address ${address}`}`,
+  'left-out': ({ path, value, why }: LeftOutSetting) =>
+    `${say`not copied, because ${NOT_COPIED[why]}:`}\n  ${path}: ${inline(value)}`,
+  'unused-options': ({ balancer, unused }: { balancer: string; unused: readonly string[] }) =>
+    say`without effect, because the settings come from ${balancer}: ${unused}. ${OWN_SETTINGS}`,
+  'not-copied':
+    'no settings were copied, because no other balancer could be asked with the balancer key. If there is one, copy its sections balancer and acme into muster.yaml, and run: muster apply',
   silent: ({ peer }: { peer: string }) =>
     say`${peer} does not answer, and this host keeps trying. An agent must run there, and firewalls must let gossip through: port 7946, TCP and UDP`,
   'other-program': ({ own, service }: { own: string; service: string }) =>

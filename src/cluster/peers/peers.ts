@@ -25,6 +25,8 @@ interface PeersDeps {
 export interface Peers extends PeerQueries {
   /** Sends a request to another agent. */
   readonly requestFrom: ApiBackend['requestFrom']
+  /** Sends a request with the balancer key. Undefined without a ring key or a balancer key. */
+  readonly requestAsBalancer: ApiBackend['requestFrom'] | undefined
   /** Asks another balancer for its certificates. Undefined without a ring key or a balancer key. */
   readonly requestCertificates: ((node: string) => ReturnType<ApiBackend['requestFrom']>) | undefined
 }
@@ -65,6 +67,7 @@ export async function startPeers(
   return {
     ...peerQueries({ serf, clock, log }),
     requestFrom: ask(ring),
+    requestAsBalancer: askAsBalancer,
     requestCertificates:
       askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
   }

@@ -38,6 +38,12 @@ import { type Code, DIAGNOSES } from './diagnoses/table.ts'
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const
 const CLASH = { code: 'name-clash', name: 'lb-1', rival: '10.0.0.9:7946' } as const
 const KEY = { code: 'key-mismatch', ip: '10.0.0.7', member: 'web-2' } as const
+const DIFFER = {
+  code: 'settings-differ',
+  balancer: 'lb-2',
+  paths: ['acme.email'],
+  isSharing: false,
+} as const
 const BACK = { code: 'rolled-back', generation: 3 } as const
 
 /** A situation: the finding that comes first, the changes to `FACTS`, and the facts that its sentence must name. */
@@ -544,6 +550,8 @@ const SITUATIONS: readonly Situation[] = [
     ['restored'],
   ],
   ['rolled-back', 'wished', cluster({ warnings: [BACK] }), ['generation 3']],
+  ['settings-differ', 'wished', cluster({ warnings: [DIFFER] }), ['lb-2', 'acme.email']],
+  ['settings-differ', 'wrong', cluster({ warnings: [{ ...DIFFER, isSharing: true }] }), ['a move']],
   ['alone', 'wrong', cluster({ isAlone: true }), ['lb-1']],
   [
     'partition',

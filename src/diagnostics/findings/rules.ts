@@ -304,6 +304,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ...LIST_RULES,
   ['guest-refused', c => isGuestRefusal(c.warning)],
   ['container-labels', hasWarning('container-labels', 'routes-without-key')],
+  ['settings-differ', hasWarning('settings-differ')],
   ['stranger-packets', hasWarning('stranger-packets')],
   ['rpc-open', hasWarning('rpc-open')],
   ['no-ring-key', hasWarning('no-ring-key')],

@@ -16,7 +16,7 @@ import type {
   MemberFacts,
   ClusterFacts,
 } from '../findings/facts.ts'
-import { toBalancerProblem } from '../../messages/index.ts'
+import { toBalancerProblem, type Warning } from '../../messages/index.ts'
 import { localFacts } from './local-facts.ts'
 import { ASK_ALL_MAX, canBeAsked } from './other-agents.ts'
 import { askAgents, EVERYTHING } from './messages.ts'
@@ -63,7 +63,7 @@ export async function collectFacts(
     searchTerm === undefined
       ? { kinds: NODE_RECORDS }
       : { subject: nameInJournal(searchTerm, own.servers) }
-  const [others, drains, records, balancerFacts, scaled, addresses] = await Promise.all([
+  const [others, drains, records, balancerFacts, scaled, addresses, differences] = await Promise.all([
     isQuick
       ? [{ answers: sources.others.lastAnswers(), silent: [] }]
       : askOthers(sources, members, own, sharedName),
@@ -72,6 +72,7 @@ export async function collectFacts(
     readBalancerFacts(sources, isQuick),
     isQuick ? known : sources.overview.ask(searchTerm),
     readAddresses(sources, searchTerm),
+    isQuick || searchTerm !== undefined ? [] : sources.compareSettings(),
   ])
   const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
   const all = [own, ...others.flatMap(({ answers }) => [...answers.values()])]
@@ -89,7 +90,7 @@ export async function collectFacts(
     nowMs: clock.wallMs(),
     records,
     balancer: balancerFacts,
-    cluster: clusterFacts(sources, isQuick),
+    cluster: clusterFacts(sources, isQuick, differences),
     journalProblem: journal.problem,
     silent: others.flatMap(({ silent }) => silent),
   }
@@ -231,7 +232,11 @@ function hasNewStatus(record: HistoryRecord, member: string, status: string): bo
   return record.after.status === status && record.before?.status !== status
 }
 
-function clusterFacts(sources: Sources, isQuick: boolean): ClusterFacts {
+function clusterFacts(
+  sources: Sources,
+  isQuick: boolean,
+  differences: readonly Warning[],
+): ClusterFacts {
   const { serf, clock, hasJoinList, warnings, keyWarnings } = sources
   const members = serf.members()
   const failed = members.filter(({ status }) => status === 'failed')
@@ -242,7 +247,7 @@ function clusterFacts(sources: Sources, isQuick: boolean): ClusterFacts {
     left: members.filter(({ status }) => status === 'left').length,
     balancers: balancersIn(serf),
     isAlone: members.length <= 1 && hasJoinList,
-    warnings: [...serf.warnings(), ...warnings(), ...(isQuick ? [] : keyWarnings())],
+    warnings: [...serf.warnings(), ...warnings(), ...(isQuick ? [] : keyWarnings()), ...differences],
   }
 }
 

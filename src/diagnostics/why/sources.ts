@@ -45,6 +45,8 @@ export interface Sources {
   readonly balancer: BalancerSource | undefined
   /** Returns the error in the configuration files that prevents applying them, if any. */
   readonly fileProblem: () => Promise<BalancerProblem | undefined>
+  /** Asks the other balancers, and warns of those with other settings. Never throws. */
+  readonly compareSettings: () => Promise<Warning[]>
   /** Reads the configuration files, and warns if they have other keys than this agent. */
   readonly keyWarnings: () => Warning[]
 }

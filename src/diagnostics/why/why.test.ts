@@ -91,6 +91,7 @@ function sources(...others: SerfMember[]): Sources {
     },
     certificates: () => [],
     keyWarnings: () => [],
+    compareSettings: async () => [],
     addresses: () => [],
     askForAddresses: async () => [],
     fileProblem: async () => undefined,

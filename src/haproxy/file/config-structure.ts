@@ -253,7 +253,7 @@ function bindsInAll(branches: string): boolean {
 
 /**
  * Returns the addresses on which HAProxy listens. Leaves out `transparent` ones, because HAProxy
- * can listen on them before this host has them, for example behind keepalived.
+ * can listen on them before this host has them.
  */
 export function bindAddresses(structure: Structure): string[] {
   const lines = structure.flatMap(section => section.lines.filter(line => line.startsWith('bind ')))

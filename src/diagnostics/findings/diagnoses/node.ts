@@ -57,6 +57,12 @@ export const NODE_DIAGNOSES = {
   'config-refused': INVALID_CONFIGURATION,
   'config-invalid': INVALID_CONFIGURATION,
   'rolled-back': { severity: 'wished', isWarning: true, sentence: warningSentence },
+  'settings-differ': {
+    // Balancers without a shared address may serve different sites.
+    severity: ({ warning }) =>
+      warning?.code === 'settings-differ' && warning.isSharing ? 'wrong' : 'wished',
+    sentence: warningSentence,
+  },
   'missing-setting': {
     severity: 'ok',
     isWarning: true,

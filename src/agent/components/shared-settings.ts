@@ -1,0 +1,45 @@
+import { toRawRequest } from '../../api/index.ts'
+import { withTimeout } from '../../base/index.ts'
+import { otherBalancers } from '../../cluster/index.ts'
+import { differingSettings, ownSharedSettings, readSharedSettings } from '../../config/index.ts'
+import type { Warning } from '../../messages/index.ts'
+import type { Configuring } from '../apply/configuring.ts'
+import type { Generations } from '../apply/generations.ts'
+import type { NodeContext } from './context.ts'
+
+/** `muster doctor` must not wait long for a frozen balancer. */
+const ANSWER_MS_MAX = 2_000
+/** Any member can claim the role of a balancer. */
+const BALANCERS_ASKED_MAX = 16
+
+/**
+ * Tells this balancer's settings to those who have the balancer key.
+ * @returns a function that asks the other balancers, and warns of those with other settings
+ */
+export function shareSettings(
+  { clock, serf, peers, components }: NodeContext,
+  { generations, configuring }: { generations: Generations; configuring: Configuring },
+): () => Promise<Warning[]> {
+  const { balancer } = configuring.inForce
+  if (balancer === undefined) return async () => []
+  const answer = () =>
+    ownSharedSettings(configuring.inForce, generations.current() ?? { settings: balancer })
+  components.add({ api: { 'GET /v1/balancer-settings': answer } })
+
+  const ask = async (name: string) => {
+    const asked = peers.requestAsBalancer?.(name, toRawRequest('GET /v1/balancer-settings'))
+    const { signal } = new AbortController()
+    const limit = { clock, signal, timeoutMs: ANSWER_MS_MAX, timeoutError: () => new Error('late') }
+    return asked && readSharedSettings((await withTimeout(asked, limit)).body)
+  }
+  const compare = async (name: string): Promise<Warning[]> => {
+    // Other findings name a balancer that does not answer.
+    const other = await ask(name).catch(() => undefined)
+    const own = other && readSharedSettings(answer())
+    const paths = own && other ? differingSettings(own, other) : []
+    const isSharing = [own, other].some(settings => settings?.parsed.balancer.address.length)
+    return paths.length === 0 ? [] : [{ code: 'settings-differ', balancer: name, paths, isSharing }]
+  }
+  return async () =>
+    (await Promise.all(otherBalancers(serf).slice(0, BALANCERS_ASKED_MAX).map(compare))).flat()
+}
