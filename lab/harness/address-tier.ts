@@ -3,10 +3,16 @@ import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { isIPv6 } from 'node:net'
 import { basename } from 'node:path'
+import { createInterface } from 'node:readline'
+import type { Readable } from 'node:stream'
+import { promisify } from 'node:util'
+import { apiRequest } from '../../src/api/index.ts'
+import { systemClock } from '../../src/base/index.ts'
 import { type Machine, MachineTier } from './machine-tier.ts'
 import { Machines } from './machines.ts'
 import { PLAIN_WEBAPP, programPath } from './programs.ts'
 import { type MusterConfig, PATIENT_CHECK, readyIn } from './tier.ts'
+import { TestProcess } from './test-process.ts'
 import { eventually, until } from './wait.ts'
 
 /** The balancers are the hosts 1, 2 …, and the servers begin here. */
@@ -33,6 +39,14 @@ export interface AddressTierConfig {
 /** The processes of a balancer that can be killed. `keepalived` is both its parent and its child. */
 export type Victim = 'haproxy' | 'agent' | 'keepalived' | 'keepalived-parent' | 'keepalived-child'
 
+/** A shared address has appeared on a balancer's interface. */
+export interface SeenMove {
+  readonly ip: string
+  readonly to: string
+  /** By `systemClock`. */
+  readonly atMs: number
+}
+
 /**
  * Real agents with both keys, HAProxy and keepalived. The balancers are `lb-1`, `lb-2` …, and the
  * servers `web-1` …, in pool `web`. Each has the interface `data`. Needs root, as `Hosts` does.
@@ -43,7 +57,10 @@ export class AddressTier extends MachineTier {
   readonly addresses: readonly string[]
   readonly ringKey = randomBytes(32).toString('base64')
   readonly balancerKey = randomBytes(32).toString('base64')
+  /** All moves so far, as the kernels have reported them. The first holder counts, too. */
+  readonly moves: SeenMove[] = []
   readonly #config: AddressTierConfig
+  readonly #monitors = new Map<number, TestProcess>()
 
   private constructor(machines: Machines, config: AddressTierConfig) {
     super(machines)
@@ -86,6 +103,7 @@ export class AddressTier extends MachineTier {
     })
     const machine = { name, host, agent }
     this.balancers.push(machine)
+    this.#monitor(machine)
     return machine
   }
 
@@ -119,10 +137,20 @@ export class AddressTier extends MachineTier {
   /** The balancers with power that have the address on their interface. Asks the kernel, and no agent. */
   async holders(ip = this.address): Promise<Machine[]> {
     const running = this.balancers.filter(({ host }) => this.machines.hasPower(host))
-    const shown = await Promise.all(
-      running.map(({ host }) => this.machines.network.exec(host, 'ip', 'addr', 'show', 'dev', 'data')),
+    const answers = await Promise.all(running.map(({ host }) => this.hasAddress(host, ip)))
+    return running.filter((_, index) => answers[index])
+  }
+
+  async hasAddress(host: number, ip = this.address): Promise<boolean> {
+    return (await this.machines.network.exec(host, 'ip', 'addr', 'show', 'dev', 'data')).includes(
+      ` ${ip}/`,
     )
-    return running.filter((_, index) => shown[index]?.includes(` ${ip}/`))
+  }
+
+  /** The balancer to which clients send their packets now, by this process's ARP cache. */
+  async knownHolder(ip = this.address): Promise<string | undefined> {
+    const { stdout } = await promisify(execFile)(programPath('ip'), ['neigh', 'show', ip])
+    return this.balancers.find(({ host }) => stdout.includes(this.machines.network.mac(host)))?.name
   }
 
   /** Waits until exactly one balancer has the address. @param former must not be that balancer */
@@ -144,6 +172,50 @@ export class AddressTier extends MachineTier {
         )
   }
 
+  /**
+   * Asks each balancer with power whether all of them could take each address.
+   * @param drained a balancer that must be drained
+   * @returns what is missing. Undefined if nothing is. @throws while an agent does not answer
+   */
+  async unsteadiness(drained?: Machine): Promise<string | undefined> {
+    const running = this.balancers.filter(({ host }) => this.machines.hasPower(host))
+    for (const { name: asked, agent } of running) {
+      const { addresses } = await apiRequest(agent.socket, 'GET /v1/addresses')
+      for (const ip of this.addresses) {
+        const {
+          holders = [],
+          movingTo,
+          balancers = [],
+        } = addresses.find(address => address.ip === ip) ?? {}
+        if (holders.length !== 1 || movingTo !== undefined)
+          return `${asked} sees no single holder of ${ip}`
+        for (const { name } of running) {
+          const {
+            role,
+            usefulness,
+            isSilent = true,
+          } = balancers.find(other => other.name === name) ?? {}
+          if (isSilent) return `${asked} does not hear ${name}`
+          if (role !== 'holder' && role !== 'backup') return `${asked} sees ${name} as ${role}`
+          if (usefulness !== (name === drained?.name ? 'drained' : 'ready'))
+            return `${asked} sees ${name} as ${usefulness}`
+        }
+      }
+    }
+    for (const { name, agent } of running)
+      if ((await readyIn(agent)).length < this.servers.length) return `${name} lacks a server`
+    return undefined
+  }
+
+  /** Waits until each balancer with power could take each address. @returns the holder of the first one */
+  async untilSteady(): Promise<Machine> {
+    await eventually(
+      () => this.unsteadiness(),
+      problem => problem === undefined,
+    )
+    return await this.untilHolder()
+  }
+
   /** Asks by ARP, as a client, for one second. @returns the names of the balancers that answer, sorted; for a stranger, the hardware address */
   async arping(ip = this.address): Promise<string[]> {
     const { network } = this.machines
@@ -156,8 +228,8 @@ export class AddressTier extends MachineTier {
       .sort()
   }
 
-  /** The pids of a balancer's processes, in its own namespace. */
-  pidsOf({ host }: Machine, victim: Victim): number[] {
+  /** The pids of a balancer's processes, in its own namespace. Parents come first. */
+  pidsOf({ host }: Pick<Machine, 'host'>, victim: Victim): number[] {
     const all = this.machines.processes(host).list()
     if (victim === 'agent')
       return all
@@ -168,18 +240,16 @@ export class AddressTier extends MachineTier {
     const isChild = (parent: number) => family.some(({ pid }) => pid === parent)
     return family
       .filter(({ parent }) => part === undefined || isChild(parent) === (part === 'child'))
+      .sort((a, b) => a.pid - b.pid)
       .map(({ pid }) => pid)
   }
 
   /** Nothing starts a killed agent again: call `startAgain`. @throws if the victim does not run */
-  async kill(machine: Machine, victim: Victim, signal = 'KILL'): Promise<void> {
+  async kill(machine: Omit<Machine, 'agent'>, victim: Victim, signal = 'KILL'): Promise<void> {
     const pids = this.pidsOf(machine, victim).join(' ')
     if (pids === '') throw new Error(`${victim} does not run on ${machine.name}`)
-    // Stopped first, so that none of them sees the death of another.
-    const stop = signal === 'KILL' ? `kill -s STOP ${pids};` : ''
-    await this.machines
-      .processes(machine.host)
-      .exec('sh', '-c', `${stop} kill -s ${signal} ${pids}; true`)
+    // A child can end by itself when its parent has got the signal.
+    await this.machines.processes(machine.host).exec('sh', '-c', `kill -s ${signal} ${pids}; true`)
   }
 
   /** Drops the VRRP packets that arrive at these balancers, until `heal` or their next boot. */
@@ -209,6 +279,31 @@ export class AddressTier extends MachineTier {
         network.exec(host, programPath('nft'), 'add table inet cut; delete table inet cut'),
       ),
     ])
+  }
+
+  override async [Symbol.asyncDispose](): Promise<void> {
+    await super[Symbol.asyncDispose]()
+    await Promise.all([...this.#monitors.values()].map(monitor => monitor.end('SIGKILL')))
+  }
+
+  protected override async beforeAgent(machine: Machine): Promise<void> {
+    await this.#monitors.get(machine.host)?.end('SIGKILL')
+    if (this.balancers.includes(machine)) this.#monitor(machine)
+  }
+
+  /** The monitor is no process of the machine, so it also works during a freeze. */
+  #monitor({ name, host }: Machine): void {
+    const command = [programPath('ip'), '-oneline', 'monitor', 'address', 'dev', 'data']
+    const monitor = new TestProcess([...this.machines.network.enter(host), ...command])
+    this.#monitors.set(host, monitor)
+    const held = new Set<string>() // the kernel also reports an address that is only renewed
+    createInterface(monitor.child.stdout as Readable).on('line', line => {
+      const ip = this.addresses.find(address => line.includes(` ${address}/`))
+      if (ip === undefined) return
+      if (line.startsWith('Deleted')) return void held.delete(ip)
+      if (!held.has(ip)) this.moves.push({ ip, to: name, atMs: systemClock.nowMs() })
+      held.add(ip)
+    })
   }
 
   async #drop({ host }: Machine, match: string): Promise<void> {
