@@ -83,6 +83,7 @@ export class Agent {
     this.#isLeaving = true
     await this.#parts.components.prepareToLeave(this.#forceStop.signal)
     await this.#parts.services.stopAll({ drain: true, forceStop: this.#forceStop.signal })
+    await this.#parts.components.finishWork(this.#forceStop.signal)
     await this.#leaveCluster()
   }
 
@@ -153,11 +154,12 @@ export class Agent {
     const { services, supervisor, components, clock, log } = this.#parts
     const { signal } = this.#forceStop
     const sinceMs = clock.nowMs()
-    const impatience = new AbortController()
-    const timer = clock.after(leave ? turnMsOf(drainMsMax) : 0, () => impatience.abort())
-    await components.prepareToLeave(AbortSignal.any([signal, impatience.signal]))
-    timer.cancel()
+    await this.#withPatience(leave ? turnMsOf(drainMsMax) : 0, patience =>
+      components.prepareToLeave(patience),
+    )
     await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs })
+    const restMs = sinceMs + (drainMsMax ?? Number.POSITIVE_INFINITY) - clock.nowMs()
+    await this.#withPatience(restMs, patience => components.finishWork(patience))
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the ring; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
@@ -166,6 +168,15 @@ export class Agent {
     const kill = () => supervisor.stop({ timeoutMs: 0 })
     signal.addEventListener('abort', () => void kill(), { once: true })
     await (signal.aborted ? kill() : supervisor.stop())
+  }
+
+  /** Aborts `patience` after the time, or at a second call of `stop`. */
+  async #withPatience(maxMs: number, wait: (patience: AbortSignal) => Promise<void>): Promise<void> {
+    const impatience = new AbortController()
+    const timer = this.#parts.clock.after(maxMs, () => impatience.abort())
+    await wait(AbortSignal.any([this.#forceStop.signal, impatience.signal])).finally(() =>
+      timer.cancel(),
+    )
   }
 
   /** Tells the balancers directly that this node leaves, because gossip takes longer. */

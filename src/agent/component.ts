@@ -17,6 +17,8 @@ export interface Component {
    * @param patience aborted when the part must not wait any longer, perhaps from the beginning
    */
   prepareToLeave?(patience: AbortSignal): void | Promise<void>
+  /** Waits for open work after the services have ended, while this node is still in the ring. Can be called twice. */
+  finishWork?(patience: AbortSignal): Promise<void>
   /**
    * Stops the part's processes, or lets go of them. For `stop`, the services have ended and this node
    * has left the ring by then.
@@ -53,6 +55,10 @@ export class Components {
 
   prepareToLeave(patience: AbortSignal): Promise<void> {
     return this.#newestFirst(component => component.prepareToLeave?.(patience))
+  }
+
+  finishWork(patience: AbortSignal): Promise<void> {
+    return this.#newestFirst(component => component.finishWork?.(patience))
   }
 
   stop(how: Ending): Promise<void> {

@@ -482,6 +482,19 @@ export const ROUTES = {
     rights: ['socket', 'ring'],
     answer: 'LabeledRouteList',
   },
+  'GET /v1/address-report': {
+    summary: "Returns this balancer's part in the shared addresses, for the other balancers.",
+    rights: ['balancer'],
+    query: z.object({
+      since: params
+        .wholeNumber()
+        .optional()
+        .describe('Waits up to 250 ms for a report with another `version` than this.'),
+    }),
+    answer: 'PeerAddressReport',
+    isForBalancers: true,
+    showsSecrets: true,
+  },
   'GET /v1/balancer-settings': {
     summary:
       'Returns the settings in force that other balancers should have, too. `muster init` copies them, and `muster doctor` compares them.',

@@ -4,7 +4,13 @@
  */
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
-export { askPeer, type RingKeys, startPeerApi } from './drivers/peers.ts'
+export {
+  askPeer,
+  keepConnections,
+  type RepeatedRequest,
+  type RingKeys,
+  startPeerApi,
+} from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'
 export { metricsText } from './metrics.ts'
 export { addressesIn } from './respond.ts'

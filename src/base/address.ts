@@ -58,6 +58,12 @@ export function ipToBytes(ip: string): Uint8Array | undefined {
   return new Uint8Array(Buffer.from(groups.join(''), 'hex'))
 }
 
+/** Returns the address in its shortest form. Undefined if the text is no address, or has a zone. */
+export function canonicalIp(text: string): string | undefined {
+  const bytes = text.includes('%') ? undefined : ipToBytes(text)
+  return bytes && ipFromBytes(bytes)
+}
+
 function isIpv4Mapped(bytes: Uint8Array): boolean {
   return bytes[10] === 0xff && bytes[11] === 0xff && bytes.subarray(0, 10).every(byte => byte === 0)
 }

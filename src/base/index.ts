@@ -1,6 +1,7 @@
 /** Tools for all modules. */
 export {
   type Address,
+  canonicalIp,
   formatAddress,
   ipFromBytes,
   ipToBytes,

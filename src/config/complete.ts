@@ -1,5 +1,5 @@
 import { isIP } from 'node:net'
-import { type Address, messageOf } from '../base/index.ts'
+import { type Address, canonicalIp, messageOf } from '../base/index.ts'
 import {
   isBalancer,
   poolsIn,
@@ -68,6 +68,7 @@ export function completeSettings(
   const cluster = clusterOf(settings, world, report)
   if (cluster.engine === 'serf') checkSerfEngine(cluster, sections.cluster, report)
   checkAcme(settings, report)
+  checkSharedAddresses(settings, cluster, report)
   checkPoolScales(settings, report)
   checkDashboardHost(settings, report)
   const { ip } = cluster.bind
@@ -223,6 +224,45 @@ function checkPoolScales({ balancer, node }: Settings, report: ProblemReporter):
   for (const [name, { scale }] of Object.entries(balancer?.pools ?? {}))
     if (scale !== null && !isBalancer(withBalancerRole(node.tags)))
       report.problem(`balancer.pools.${name}.scale`, NEEDS_ROLE)
+}
+
+function checkSharedAddresses(
+  { balancer, api, node, services, run_dir }: Settings,
+  { keys, balancer_key, engine, bind, advertise }: CompleteSettings['cluster'],
+  report: ProblemReporter,
+): void {
+  if (balancer === undefined || balancer.address.length === 0) return
+  const problem = (sentence: string) => report.problem('balancer.address', sentence)
+  if (engine === 'serf')
+    problem('needs cluster.engine: muster, because the balancers talk to each other with its keys')
+  else if (keys === undefined || balancer_key === undefined)
+    problem(
+      'needs cluster.encrypt and cluster.balancer_key, so that no stranger can take it. Make each with muster keygen',
+    )
+  if (api.peer_port === false) problem('needs api.peer_port, where the balancers talk to each other')
+  if (!isBalancer(withBalancerRole(node.tags))) problem(NEEDS_ROLE)
+  if (!/^[\w.:@/=+-]+$/.test(run_dir)) problem('needs a run_dir of letters, digits and _ . : @ / = + -')
+  if (Object.hasOwn(services, 'keepalived'))
+    problem('runs keepalived itself; give services.keepalived another name, or remove it')
+  for (const ip of balancer.address) {
+    if (ip === bind.ip || ip === advertise?.ip)
+      problem(`${ip} is this host's own address in the ring; a shared address must be a further one`)
+    for (const [name, { bind, tls }] of Object.entries(balancer.frontends))
+      for (const [key, binds] of [
+        ['bind', bind],
+        ['tls.bind', tls?.bind ?? []],
+      ] as const)
+        if (binds.some(text => ipOfBind(text) === ip))
+          report.problem(
+            `balancer.frontends.${name}.${key}`,
+            `write only the port, such as ":80". With a socket on the shared address ${ip} itself, each move would break all connections`,
+          )
+  }
+}
+
+/** Returns the address of a text such as `ipv6@[fd00::50]:80 transparent`. */
+function ipOfBind(bind: string): string | undefined {
+  return canonicalIp(/^(?:\w+@)?\[?([\da-f.:]+)\]?:[\d-]+(?: |$)/i.exec(bind)?.[1] ?? '')
 }
 
 function checkAcme({ balancer, acme, node, state_dir }: Settings, report: ProblemReporter): void {

@@ -260,6 +260,17 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
+   * Reloads HAProxy with the configuration in force. Does not read the template again.
+   * @throws ConfigRefusedError, BindError, ReloadFailedError, RuntimeSocketError
+   */
+  async reload(author: Author): Promise<void> {
+    const { clock, reconciler } = this.#parts
+    await sleep(clock, reconciler.reloadWaitMs(), this.#abort.signal)
+    await this.#jobs.run(() => this.#changeConfig(reconciler.layout, { ...author, reload: true }))
+    this.wake()
+  }
+
+  /**
    * Changes the configuration. Meanwhile, requests for old and new pools can wait in the request queue.
    */
   async #changeConfig(compiled: CompiledConfig, order: Order): Promise<Receipt | undefined> {

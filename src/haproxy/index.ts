@@ -26,6 +26,7 @@ export {
   type NotableVisitors,
   notableVisitors,
   serverStatistics,
+  requestAges,
   requestCounter,
   type WorkerCounters,
   workerCounters,

@@ -4,6 +4,7 @@
  */
 export { FailoverHook, type HookFailure } from './hook.ts'
 export type { AddressSettings } from './schema.ts'
+export { Sharing } from './shared-addresses.ts'
 export {
   type AddressProblem,
   type AddressStatus,
@@ -15,3 +16,4 @@ export {
   type SharedAddresses,
   type Usefulness,
 } from './status.ts'
+export type { Health } from './usefulness.ts'

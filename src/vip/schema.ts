@@ -1,6 +1,6 @@
 /** The settings `balancer.address` and `balancer.failover`. Durations are parsed to milliseconds. */
 import * as z from 'zod'
-import { ipFromBytes, ipToBytes } from '../base/index.ts'
+import { canonicalIp } from '../base/index.ts'
 import { duration, line, listOf, orNull, section } from '../base/schema.ts'
 
 export const ADDRESSES_MAX = 16
@@ -9,12 +9,6 @@ export const ROUTER_ID_MAX = 255
 const RULE = 'takes an IP address such as 10.0.0.50, without a port or a prefix length'
 /** Unspecified, loopback, link-local, multicast and broadcast addresses. */
 const UNUSABLE = /^(0\.|127\.|169\.254\.|2(2[4-9]|[3-5]\d)\.|::1?$|fe[89ab].:|ff..:)/
-
-/** Returns the address as the kernel writes it. Undefined if the text is no address. */
-export function canonicalIp(text: string): string | undefined {
-  const bytes = text.includes('%') ? undefined : ipToBytes(text)
-  return bytes && ipFromBytes(bytes)
-}
 
 const ip = z
   .string(RULE)

@@ -135,6 +135,11 @@ async function useKeys(lb: string, ip: string): Promise<void> {
     toRawRequest('GET /v1/certificates'),
   )
   check('GET /v1/certificates', shared.body)
+  const report = toRawRequest('GET /v1/address-report')
+  check(
+    'GET /v1/address-report',
+    (await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, report)).body,
+  )
   const settings = toRawRequest('GET /v1/balancer-settings')
   const answer = await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, settings)
   check('GET /v1/balancer-settings', answer.body)

@@ -187,6 +187,7 @@ const order: Record<string, readonly string[]> = {
   supervisor: ['.', 'drivers'],
   haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
   acme: ['.', 'drivers'],
+  vip: ['.', 'drivers'],
   journal: ['.', 'drivers'],
   api: ['answers', '.', 'drivers'],
   ledger: ['.', 'drivers'],

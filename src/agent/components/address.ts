@@ -1,4 +1,9 @@
-import type { SharedAddresses } from '../../vip/index.ts'
+import { join } from 'node:path'
+import { componentLog, MusterError, messageOf } from '../../base/index.ts'
+import { isBalancer } from '../../cluster/index.ts'
+import { toSentence } from '../../messages/index.ts'
+import type { Engine } from '../../serf/index.ts'
+import type { Health, SharedAddresses, Sharing } from '../../vip/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
@@ -6,9 +11,115 @@ import type { NodeContext } from './context.ts'
  * Lets this balancer share the addresses of `balancer.address` with the other balancers.
  * @returns undefined if this node is not a balancer
  */
-export function shareAddresses(
-  _node: NodeContext,
-  _balancing: Balancing | undefined,
+export async function shareAddresses(
+  node: NodeContext,
+  balancing: Balancing | undefined,
 ): Promise<SharedAddresses | undefined> {
-  return Promise.resolve(undefined)
+  if (balancing === undefined) return undefined
+  const { config, clock, serf, supervisor, scope, components } = node
+  const [haproxy, vip] = await Promise.all([
+    import('../../haproxy/index.ts'),
+    import('../../vip/index.ts'),
+  ])
+  const log = componentLog(node.log, 'address')
+  const sockets = haproxy.socketPaths({ runDir: config.run_dir })
+  const wantsToJoin = config.cluster.join.length > 0 || config.cluster.discover !== undefined
+  const isJoining = () => wantsToJoin && serf.members().length === 1
+  scope.defer(supervisor.onOutput('vip', line => log.debug({ service: 'keepalived' }, line)))
+  const sharing = scope.use(
+    await vip.Sharing.start({
+      clock,
+      log,
+      supervisor,
+      node: serf.local(),
+      directory: join(config.run_dir, 'vip'),
+      haproxySocket: sockets.admin,
+      ring: { balancers: () => balancerStatesOf(serf), ask: node.peers.followAddresses, isJoining },
+      settings: () => balancing.settings(),
+      health: () => healthOf(node, balancing, isJoining()),
+      explain: ({ reason }) => reason && toSentence(reason),
+      endKeepAlive: () => endKeepAlive(balancing, node),
+      requestAges: () => haproxy.requestAges(sockets, clock).catch(() => new Map()),
+    }),
+  )
+  scope.defer(balancing.onSettings(sharing.wake))
+  scope.defer(balancing.drains.onChange(sharing.wake))
+  scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && sharing.wake()))
+  logChanges(sharing, node)
+  components.add({
+    api: { 'GET /v1/address-report': ({ since }) => sharing.report(since) },
+    prepareToLeave: patience => sharing.handOver(patience),
+    async finishWork(signal) {
+      const connections = await sharing.drain(signal)
+      if (connections > 0) log.warn({ connections }, CONNECTIONS_BREAK)
+    },
+    stop: how => (how === 'stop' ? sharing.stop() : undefined),
+  })
+  return sharing
+}
+
+const CONNECTIONS_BREAK =
+  'connections to the shared address are still open, and end with this balancer; balancer.failover.drain and stop_timeout limit the wait'
+
+function balancerStatesOf(serf: Engine): Map<string, 'alive' | 'failed' | 'left'> {
+  const self = serf.local().name
+  const balancers = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
+  return new Map(
+    balancers.map(({ name, status }) => [
+      name,
+      status === 'failed' || status === 'left' ? status : 'alive',
+    ]),
+  )
+}
+
+function healthOf(
+  { node, serf, supervisor }: NodeContext,
+  balancing: Balancing,
+  isJoining: boolean,
+): Health {
+  const { haproxy, pools } = balancing.balancer.status()
+  const isRunning = supervisor
+    .services()
+    .some(({ owner, state }) => owner === 'balancer' && state === 'ready')
+  const others = serf.members().filter(({ name, status }) => name !== node && status !== 'left')
+  const isLive = ({ state }: { readonly state: string }) => state === 'ready'
+  return {
+    haproxy: isRunning ? (haproxy.state === 'unreachable' ? 'unresponsive' : 'running') : 'down',
+    isDrained: balancing.drains
+      .active()
+      .some(({ server, pool }) => server === node && pool === undefined),
+    livePools: pools.filter(pool => pool.servers.some(isLive) || pool.staticServers.some(isLive))
+      .length,
+    // In a ring of two, the other member is no better off.
+    isAlone: isJoining || (others.length > 1 && others.every(({ status }) => status === 'failed')),
+  }
+}
+
+/** After a reload, the old worker ends each connection with its next answer. That needs no line in a template. */
+async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Promise<boolean> {
+  try {
+    const causes = [{ what: 'a shared address has moved, so its clients should reconnect' }]
+    await balancer.reload({ actor: 'muster', causes })
+    return true
+  } catch (failure) {
+    if (!(failure instanceof MusterError)) throw failure
+    log.warn({ reason: messageOf(failure) }, 'cannot reload HAProxy, so keep-alive clients stay here')
+    return false
+  }
+}
+
+/** Logs each move, and each problem when it begins. */
+function logChanges(sharing: Sharing, { log: agentLog, scope }: NodeContext): void {
+  const log = componentLog(agentLog, 'address')
+  let logged = new Set<string>()
+  scope.defer(sharing.onMove(move => log.info({}, toSentence({ code: 'vip-moved', ...move }))))
+  scope.defer(
+    sharing.onPass(() => {
+      const problems = new Map(
+        sharing.problems().map(problem => [JSON.stringify({ ...problem, agoMs: 0 }), problem]),
+      )
+      for (const [key, problem] of problems) if (!logged.has(key)) log.warn({}, toSentence(problem))
+      logged = new Set(problems.keys())
+    }),
+  )
 }

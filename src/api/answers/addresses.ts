@@ -38,3 +38,10 @@ export const AddressMoved = z.object({
   to: text.describe('The same as `from` if that balancer was asked for. Then nothing has changed.'),
 })
 export type AddressMoved = Infer<typeof AddressMoved>
+
+export const PeerAddressReport = z
+  .looseObject({ node: text, version: integer.describe('Changes with the report.') })
+  .describe(
+    "A balancer's usefulness, and its part in each shared address. Only other balancers read the further fields.",
+  )
+export type PeerAddressReport = Infer<typeof PeerAddressReport>

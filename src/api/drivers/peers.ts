@@ -4,7 +4,7 @@
  * it is derived from the balancer key.
  */
 import { hkdfSync } from 'node:crypto'
-import { createServer, request } from 'node:https'
+import { Agent, createServer, request } from 'node:https'
 import type { PeerCertificate } from 'node:tls'
 import {
   type Address,
@@ -74,6 +74,20 @@ export async function startPeerApi(
   return closing
 }
 
+/** The options of a request that is sent again and again. */
+export interface RepeatedRequest {
+  /** From `keepConnections`. */
+  readonly agent: Agent
+  /** Maximum silence, ms. */
+  readonly timeout: number
+  readonly signal: AbortSignal
+}
+
+/** Keeps connections open between requests with one key. No session is resumed, so each connection proves the key. */
+export function keepConnections(): Agent {
+  return new Agent({ keepAlive: true, maxCachedSessions: 0 })
+}
+
 /**
  * Sends a request to the agent at `address`.
  * @throws PeerUnreachableError
@@ -83,6 +97,7 @@ export async function askPeer(
   address: Address,
   ring: RingKeys,
   { method, path, body }: RawRequest,
+  repeated?: RepeatedRequest,
 ): Promise<RawAnswer> {
   const [ringKey] = ring.keys
   if (ringKey === undefined) throw new Error('without a ring key, agents do not talk to each other')
@@ -94,6 +109,7 @@ export async function askPeer(
     path,
     agent: false,
     timeout: ANSWER_MS_MAX,
+    ...repeated,
     pskCallback: () => pskOf(ringKey),
     // A server can ignore the key, and send a certificate that it has got for any public name.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>

@@ -1,5 +1,11 @@
 import { type ApiBackend, NotFoundError, RefusedError, toRawRequest } from '../../api/index.ts'
-import { askPeer, type RingKeys, startPeerApi } from '../../api/server.ts'
+import {
+  askPeer,
+  keepConnections,
+  type RepeatedRequest,
+  type RingKeys,
+  startPeerApi,
+} from '../../api/server.ts'
 import {
   type Clock,
   componentLog,
@@ -27,6 +33,12 @@ export interface Peers extends PeerQueries {
   readonly requestFrom: ApiBackend['requestFrom']
   /** Sends a request with the balancer key. Undefined without a ring key or a balancer key. */
   readonly requestAsBalancer: ApiBackend['requestFrom'] | undefined
+  /** Asks another balancer for its next report on the shared addresses. @throws unless it answers within about a second */
+  readonly followAddresses: (
+    node: string,
+    since: number | undefined,
+    signal: AbortSignal,
+  ) => Promise<unknown>
   /** Asks another balancer for its certificates. Undefined without a ring key or a balancer key. */
   readonly requestCertificates: ((node: string) => ReturnType<ApiBackend['requestFrom']>) | undefined
 }
@@ -56,15 +68,29 @@ export async function startPeers(
     }
   }
   const ask =
-    (keys: RingKeys | undefined): Peers['requestFrom'] =>
+    (keys: RingKeys | undefined, repeated?: RepeatedRequest): Peers['requestFrom'] =>
     (node, request) => {
       const member = serf.members().find(({ name }) => name === node)
       if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
       if (keys === undefined || api.peer_port === false) throw new RefusedError(NO_KEY)
-      return askPeer(node, { ip: member.ip, port: portFor(member.port) }, keys, request)
+      return askPeer(node, { ip: member.ip, port: portFor(member.port) }, keys, request, repeated)
     }
   const askAsBalancer = ring && balancerKey && ask({ keys: [balancerKey] })
+  const agent = keepConnections()
+  scope.defer(() => agent.destroy())
+  const followAddresses: Peers['followAddresses'] = async (node, since, signal) => {
+    const askAgain = ask(ring && balancerKey && { keys: [balancerKey] }, {
+      agent,
+      timeout: REPORT_MS_MAX,
+      signal,
+    })
+    const { status, body } = await askAgain(node, toRawRequest('GET /v1/address-report', { since }))
+    if (status !== 200)
+      throw new RefusedError(`the agent of ${node} has answered with status ${status}`)
+    return body
+  }
   return {
+    followAddresses,
     ...peerQueries({ serf, clock, log }),
     requestFrom: ask(ring),
     requestAsBalancer: askAsBalancer,
@@ -72,6 +98,8 @@ export async function startPeers(
       askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
   }
 }
+
+const REPORT_MS_MAX = 1_500
 
 const NO_KEY =
   'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT'

@@ -15,6 +15,7 @@ import {
 } from '../runtime/statistics.ts'
 import {
   type FormerServers,
+  parseClientAges,
   type RemainingRequests,
   remainingRequests,
   sumOf,
@@ -65,6 +66,15 @@ export async function oldWorkerCounters({ master }: Sockets, clock: Clock): Prom
   for (const pid of oldWorkerPids)
     counters.push(...parseBackends(await askMaster(master, `@!${pid} ${SHOW_BACKENDS}`, options)))
   return counters
+}
+
+/** Maps the clients of all workers from before a reload to the age of their request, ms. @throws RuntimeSocketError */
+export async function requestAges({ master }: Sockets, clock: Clock): Promise<Map<string, number>> {
+  const { oldWorkerPids } = await showProcesses(master, clock)
+  const texts: string[] = []
+  for (const pid of oldWorkerPids)
+    texts.push(await askMaster(master, `@!${pid} show sess`, { timeoutMs: TIMEOUT_MS, clock }))
+  return parseClientAges(texts.join('\n'))
 }
 
 /** Visitors that an operator should know. */

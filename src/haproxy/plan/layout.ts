@@ -44,7 +44,7 @@ export class Layout {
   /** True if the agent can tell from HAProxy's file which servers belong to members. */
   readonly identifiesMembers: boolean
   readonly hasNoPlaceForMembers: boolean
-  readonly #render: Render
+  readonly render: Render
   /** HAProxy's limit of open files. */
   readonly #descriptors: number
   readonly #slots: SlotsByPool
@@ -59,7 +59,7 @@ export class Layout {
     this.hasUserTemplate = typeof config.template === 'object'
     this.identifiesMembers = this.usesSlots || !this.hasUserTemplate
     this.hasNoPlaceForMembers = render.hasNoPlaceForMembers === true
-    this.#render = render
+    this.render = render
     this.#descriptors = descriptors
     const pools = Object.entries(config.pools)
     this.#slots = new Map(
@@ -136,7 +136,7 @@ export class Layout {
     const key = JSON.stringify([checkCount, data, inFile.map(server => this.slotOf(server))])
     if (this.#lastFile?.key === key) return this.#lastFile
     const maxconn = maxconnFor(this.#descriptors, checkCount, this.config.max_connections)
-    const text = this.#render(templateData(this.config, data, slots, maxconn, this.staticServers()))
+    const text = this.render(templateData(this.config, data, slots, maxconn, this.staticServers()))
     this.#lastFile = { key, text, structure: parseStructure(text, this.#lineCache) }
     return this.#lastFile
   }
@@ -160,7 +160,7 @@ export class Layout {
   /** @returns undefined if only members have lines @throws TemplateError */
   staticServers(): StaticServers | undefined {
     if (this.identifiesMembers) return undefined
-    return (this.#staticServers ??= new StaticServers(this.#render, this.config))
+    return (this.#staticServers ??= new StaticServers(this.render, this.config))
   }
 }
 

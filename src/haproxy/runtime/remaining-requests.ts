@@ -97,6 +97,16 @@ export function parseAges(text: string): Map<string, number[]> {
   return ages
 }
 
+/** Reads `show sess`. @returns the age of each client's oldest session by `ip:port`, ms */
+export function parseClientAges(text: string): Map<string, number> {
+  const ages = new Map<string, number>()
+  for (const [, client = '', age = ''] of text.matchAll(
+    /^0x[0-9a-f]+: proto=tcpv[46] src=(\S+) .*?\bage=(\w+)/gm,
+  ))
+    ages.set(client, Math.max(ages.get(client) ?? 0, parseAge(age) ?? 0))
+  return ages
+}
+
 const UNIT_MS: Readonly<Record<string, number>> = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000 }
 
 /** Reads an age as HAProxy writes it, for example `42s`, `1m3s` or `2d4h`. */

@@ -1,0 +1,155 @@
+/** The texts for keepalived and nft. Pure. */
+import { isIpv6, type Place } from './place.ts'
+import { FAULT } from './priority.ts'
+
+/** One address in keepalived. */
+export interface Instance extends Place {
+  readonly ip: string
+  readonly routerId: number
+  readonly peers: readonly string[]
+  /** False: the instance takes part in VRRP, but never adds the address. */
+  readonly isArmed: boolean
+}
+
+export interface KeepalivedSettings {
+  readonly directory: string
+  readonly user: string
+  readonly intervalMs: number
+  /** A command that fails while HAProxy does not run. */
+  readonly haproxyCheck: string
+  readonly instances: readonly Instance[]
+}
+
+/** Returns the name of an address's instance, its priority file and its nft table. */
+export function nameOf(ip: string): string {
+  return `muster_${ip.replaceAll(/[.:]/g, '_')}`
+}
+
+/** keepalived adds the number in the file to the instance's priority, which is 1. */
+export function priorityText(priority: number): string {
+  return `${priority === FAULT ? -254 : priority - 1}\n`
+}
+
+/**
+ * - `script_user` is first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
+ * - The script is for the time without an agent. It fails twice only if HAProxy is not started again.
+ * - The refresh repairs ARP caches that have learned a frozen or former holder.
+ */
+export function keepalivedText(settings: KeepalivedSettings): string {
+  return `# Written by Muster from balancer.address. Changes made here are lost.
+global_defs {
+  script_user ${settings.user}
+  enable_script_security
+  vrrp_version 3
+  vrrp_notify_fifo "${settings.directory}/states.fifo"
+  vrrp_check_unicast_src
+  vrrp_garp_master_refresh 5
+  vrrp_priority -20
+  vrrp_rt_priority 50
+  vrrp_rlimit_rttime 1000000
+  max_auto_priority -1
+}
+
+vrrp_script haproxy {
+  script "${settings.haproxyCheck}"
+  user ${settings.user}
+  interval 1
+  timeout 10
+  fall 2
+}
+${settings.instances.map(instance => instanceText(instance, settings)).join('')}`
+}
+
+/**
+ * VRRP's packets must name an address, and all balancers must name the same. They name a placeholder on `lo`, so
+ * that an instance can listen without the real address. Without a peer, keepalived would use multicast. So
+ * a single balancer sends to the shared address, which is itself.
+ */
+function instanceText(instance: Instance, { directory, intervalMs }: KeepalivedSettings): string {
+  const { ip, routerId, peers } = instance
+  const name = nameOf(ip)
+  const placeholder = isIpv6(ip) ? `fe80::112:${routerId}` : `127.112.0.${routerId}`
+  const address = `
+  virtual_ipaddress_excluded {
+    ${hostPrefixOf(ip)} dev ${instance.interface}
+  }`
+  return `
+track_file ${name} {
+  file "${directory}/${name}.priority"
+  weight 1
+}
+
+vrrp_instance ${name} {
+  interface ${instance.interface}
+  virtual_router_id ${routerId}
+  priority 1
+  advert_int ${intervalMs / 1000}
+  unicast_src_ip ${instance.source}
+  unicast_peer {
+    ${(peers.length > 0 ? peers : [ip]).join('\n    ')}
+  }
+  virtual_ipaddress {
+    ${hostPrefixOf(placeholder)} dev lo
+  }${instance.isArmed ? address : ''}
+  track_file {
+    ${name}
+  }
+  track_script {
+    haproxy
+  }
+}
+`
+}
+
+export function hostPrefixOf(ip: string): string {
+  return `${ip}/${isIpv6(ip) ? 128 : 32}`
+}
+
+/** Returns the family and the name of an address's table. */
+export function tableOf(ip: string): string {
+  return `${isIpv6(ip) ? 'ip6' : 'ip'} ${nameOf(ip)}`
+}
+
+/** Returns nft's commands that delete an address's table, if there is one. */
+export function noTableText(ip: string): string {
+  return `add table ${tableOf(ip)}\ndelete table ${tableOf(ip)}\n`
+}
+
+/**
+ * Returns nft's commands that pass packets of unknown connections on to the former holder. GitHub's GLB calls
+ * this a second chance. The former holder answers the client directly.
+ * - A packet is unknown if it finds no socket, or only the listening one. `socket transparent` finds half-open connections.
+ * - A connection with a SYN cookie, or with NAT, has no socket. So the set `opened` has those that began here.
+ * - `dup` and `drop` send a packet on without routing, so the host need not be a router.
+ * - Both balancers get the news that a packet was too large, because either may have sent it.
+ */
+export function tableText(ip: string, via: Place): string {
+  const [family, type, tooLarge] = isIpv6(ip)
+    ? ['ip6', 'ipv6_addr', 'icmpv6 type packet-too-big']
+    : ['ip', 'ipv4_addr', 'icmp type destination-unreachable']
+  const client = `${family} saddr . tcp sport`
+  const dup = `dup to ${via.source} device "${via.interface}"`
+  return `${noTableText(ip)}table ${tableOf(ip)} {
+  set opened {
+    type ${type} . inet_service; size 65535; flags dynamic, timeout; timeout 30s;
+  }
+  chain unknown {
+    ${client} @opened update @opened { ${client} } accept
+    ${dup}
+    drop
+  }
+  chain first {
+    type filter hook prerouting priority -310; policy accept;
+    ${family} daddr != ${ip} accept
+    ${tooLarge} ${dup}
+    meta l4proto != tcp accept
+    tcp flags & (syn | ack) == syn add @opened { ${client} }
+    tcp flags & (syn | ack) == syn accept
+    socket wildcard 0 accept
+    socket wildcard 1 goto unknown
+    socket transparent { 0, 1 } accept
+    goto unknown
+  }
+}
+`
+}
