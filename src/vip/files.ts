@@ -33,6 +33,8 @@ export function priorityText(priority: number): string {
 /**
  * - `script_user` is first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
  * - The script is for the time without an agent. It fails twice only if HAProxy is not started again.
+ * - No real-time scheduling. At a reload, keepalived 2.2.7 lowers its limit for that, and cannot raise it again
+ *   without CAP_SYS_RESOURCE. The kernel then kills it.
  * - The refresh repairs ARP caches that have learned a frozen or former holder.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
@@ -45,8 +47,6 @@ global_defs {
   vrrp_check_unicast_src
   vrrp_garp_master_refresh 5
   vrrp_priority -20
-  vrrp_rt_priority 50
-  vrrp_rlimit_rttime 1000000
   max_auto_priority -1
 }
 
