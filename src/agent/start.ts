@@ -4,7 +4,12 @@ import type { Agent } from './agent.ts'
 import { Components } from './component.ts'
 import { shareAddresses } from './components/address.ts'
 import { manageAddresses } from './components/address-commands.ts'
-import { checkBalancer, renewCertificates, startBalancer } from './components/balancer.ts'
+import {
+  checkBalancer,
+  renewCertificates,
+  shareStickTables,
+  startBalancer,
+} from './components/balancer.ts'
 import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
 import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
@@ -74,6 +79,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const providers = await startProviders(node, [docker])
   const balancer = await startBalancer(node, { dashboard, providers })
   const { balancing } = balancer
+  await shareStickTables(node, balancing)
   const addresses = await shareAddresses(node, balancing)
   await callFailoverHook(node, { balancing, addresses })
   announceServices(node)

@@ -7,6 +7,7 @@ export { Keys } from './drivers/keys.ts'
 export {
   askPeer,
   keepConnections,
+  openPeerStream,
   type RepeatedRequest,
   type RingKeys,
   startPeerApi,

@@ -7,7 +7,7 @@ export { keyWarnings, startEngine } from './engine.ts'
 export { followAddress } from './joining/follow-address.ts'
 export { pingBalancers } from './joining/ping-balancers.ts'
 export { joinEarly, startJoining, untilStarted } from './joining/start-joining.ts'
-export { type Peers, startPeers } from './peers/peers.ts'
+export { type BalancerStreams, type Peers, startPeers } from './peers/peers.ts'
 export {
   type Call,
   isOwnQuery,

@@ -18,6 +18,7 @@ import { type HaproxyProblem, problemOf, RuntimeSocketError } from './config/err
 import { ACCESS_LOG_FORMAT, type AccessLine, parseAccessLine } from './file/access-log.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import { bindAddresses } from './file/config-structure.ts'
+import { hasSharedTables } from './file/peers.ts'
 import {
   expectedAnswer,
   isStatisticsPage,
@@ -346,6 +347,11 @@ export class Balancer implements AsyncDisposable {
     const { loaded } = this.#parts.control
     const hasFormat = loaded.some(({ lines }) => lines.some(line => line.includes(ACCESS_LOG_FORMAT)))
     return hasFormat && logsToStdout(loaded)
+  }
+
+  /** Tells whether HAProxy has stick tables that `linkTables` can share with other balancers. */
+  hasSharedTables(): boolean {
+    return hasSharedTables(this.#parts.control.loaded)
   }
 
   /** Reads a line of the access log. @returns undefined for other lines */

@@ -45,7 +45,9 @@ export type { BackendCounters, ServerStatistics } from './runtime/statistics.ts'
 export type { Order, Preview } from './apply/reconciler.ts'
 export type { Cause, Receipt } from './apply/receipts.ts'
 export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
+export { linkTables, type TableLink } from './drivers/table-link.ts'
 export { isLuaNoise } from './file/lua.ts'
+export { LINKS_MAX } from './file/peers.ts'
 export { exampleData } from './file/template.ts'
 export {
   bindStatus,

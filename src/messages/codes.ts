@@ -237,6 +237,8 @@ export type Warning =
   | { readonly code: 'certificates-without-key' }
   /** This agent cannot ask these balancers for their certificates. */
   | { readonly code: 'certificates-unshared'; readonly silent: readonly string[] }
+  /** This balancer does not share its stick tables with these balancers. */
+  | { readonly code: 'stick-tables-unshared'; readonly silent: readonly string[] }
   /** The next agent on this host would have another key than the running one. */
   | { readonly code: 'next-ring-key' | 'next-balancer-key' }
   /** Serf's RPC is on TCP, and needs no key. */

@@ -269,6 +269,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     'certificates stay on this balancer, and orders can fail, because balancers share them only with a ring key and a balancer key. Write the same cluster.balancer_key into muster.yaml of each balancer, and restart its agent. To make one: muster keygen',
   'certificates-unshared': ({ silent }) =>
     say`this balancer cannot copy certificates from ${silent}, and orders its own. Open port 7947 (api.peer_port) between the balancers, and give all of them the same cluster.balancer_key`,
+  'stick-tables-unshared': ({ silent }) =>
+    say`this balancer does not share its stick tables with ${silent}, so sticky clients can get another server there. Open port 7947 (api.peer_port) between the balancers, and give all of them the same cluster.encrypt, cluster.balancer_key and sticky pools`,
   'acme-no-address': ({ name, detail, retryInMs }) =>
     say`${name} has no address in DNS (${detail}). Add a record for each balancer${nextOrder(retryInMs)}`,
   'acme-no-answer': ({ name, ip, detail, retryInMs }) =>

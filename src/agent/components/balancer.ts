@@ -6,6 +6,7 @@ import type { Providers } from '../../providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { Generations } from '../apply/generations.ts'
 import { type Balancing, checkBalancing, startBalancing } from '../balancer/balancing.ts'
+import { StickTables } from '../balancer/stick-tables.ts'
 import { certificateMessages, certificateWarnings } from '../certificates/report.ts'
 import { keepCertificates, startCertificates } from '../certificates/start-certificates.ts'
 import type { Dashboard } from '../dashboard.ts'
@@ -66,6 +67,28 @@ export async function startBalancer(
     certificates,
     certificateMessages: () => certificateMessages(reportDeps),
   }
+}
+
+/** Shares the stick tables with the other balancers. @returns undefined if this node is not a balancer */
+export async function shareStickTables(
+  { config, clock, log, serf, peers, scope, components }: NodeContext,
+  balancing: Balancing | undefined,
+): Promise<StickTables | undefined> {
+  if (balancing === undefined) return undefined
+  const { LINKS_MAX, linkTables, socketPaths } = await import('../../haproxy/index.ts')
+  const socketPath = socketPaths({ runDir: config.run_dir }).peers
+  const tables = new StickTables({
+    clock,
+    log: componentLog(log, 'balancer'),
+    serf,
+    balancer: balancing.balancer,
+    streams: peers.balancerStreams,
+    linksMax: LINKS_MAX,
+    link: (stream, number) => linkTables(stream, { socketPath, number }, clock),
+  })
+  scope.defer(tables.start())
+  components.add({ warnings: () => tables.warnings() })
+  return tables
 }
 
 /** Orders and renews the balancer's certificates in the background. */

@@ -1,9 +1,10 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 import { Scope, silentLog } from '../../base/index.ts'
 import type { ApiBackend } from '../endpoints.ts'
-import { askPeer, startPeerApi } from './peers.ts'
+import { askPeer, openPeerStream, startPeerApi } from './peers.ts'
 
 const KEY = Buffer.alloc(32, 1)
 const OTHER_KEY = Buffer.alloc(32, 2)
@@ -57,6 +58,22 @@ test('another agent can read the status, but can neither change the configuratio
     expect(await askPeer('web-1', address, { keys: [KEY] }, { method, path })).toMatchObject({
       status: 403,
     })
+})
+
+test('only an agent with the balancer key opens a stream', async () => {
+  await using scope = new Scope()
+  const address = await freeAddress()
+  const deps = { log: silentLog, backend: () => backend, balancerKey: OTHER_KEY }
+  scope.use(
+    await startPeerApi(
+      address,
+      { keys: [KEY] },
+      { ...deps, acceptStream: path => stream => stream.end(path) },
+    ),
+  )
+  const open = (key: Uint8Array) => openPeerStream(address, key, '/hello', new AbortController().signal)
+  expect(await text(await open(OTHER_KEY))).toBe('/hello')
+  await expect(open(KEY)).rejects.toThrow('refuses the stream')
 })
 
 test('if no agent listens, the error names the host and the address', async () => {

@@ -1,10 +1,12 @@
 /**
  * HTTPS between the agents of a ring. TLS 1.3 with a pre-shared key needs no certificates: the key
- * is derived from the ring key, so only agents with the ring key can ask or answer. For certificates,
- * it is derived from the balancer key.
+ * is derived from the ring key, so only agents with the ring key can ask or answer. For what only
+ * balancers may know, it is derived from the balancer key.
  */
 import { hkdfSync } from 'node:crypto'
+import type { IncomingMessage } from 'node:http'
 import { Agent, createServer, request } from 'node:https'
+import type { Duplex } from 'node:stream'
 import type { PeerCertificate } from 'node:tls'
 import {
   type Address,
@@ -30,6 +32,14 @@ export interface RingKeys {
   readonly keys: readonly Uint8Array[]
 }
 
+interface PeerApiDeps extends ApiDeps {
+  /** The only key that gets certificates, or opens a stream. */
+  readonly balancerKey?: Uint8Array | undefined
+  /** Answers `openPeerStream`. Returns the new owner of the stream, or undefined to refuse it. */
+  readonly acceptStream?: (path: string) => ((stream: Duplex) => void) | undefined
+}
+
+const UPGRADE = { connection: 'upgrade', upgrade: 'muster' }
 const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256:PSK' } as const
 const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
@@ -38,13 +48,12 @@ const ANSWER_MS_MAX = 9_000
 
 /**
  * Serves the part of the API that other agents may use.
- * @param deps.balancerKey the only key that gets certificates
  * @throws the system's error
  */
 export async function startPeerApi(
   address: Address,
   ring: RingKeys,
-  deps: ApiDeps & { readonly balancerKey?: Uint8Array | undefined },
+  deps: PeerApiDeps,
   isMember: (ip: string) => boolean = () => false,
 ): Promise<AsyncDisposable> {
   const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
@@ -68,6 +77,13 @@ export async function startPeerApi(
     if ('refusal' in access) return send(response, access.refusal)
     const signed = withSender(request, socket.remoteAddress ?? '?')
     send(response, await respond(access.route, signed, deps.backend(), deps.log), access.route)
+  })
+  server.on('upgrade', ({ url = '' }: IncomingMessage, stream: Duplex) => {
+    stream.on('error', () => stream.destroy())
+    const owner = isBalancer.get(stream) === true ? deps.acceptStream?.(url) : undefined
+    if (owner === undefined) return void stream.end('HTTP/1.1 403 \r\n\r\n', () => stream.destroy())
+    stream.write(`HTTP/1.1 101 \r\nconnection: upgrade\r\nupgrade: ${UPGRADE.upgrade}\r\n\r\n`)
+    owner(stream)
   })
   server.on('secureConnection', limitConnections(server, isMember))
   await listen(server, { host: address.ip, port: address.port })
@@ -101,23 +117,47 @@ export async function askPeer(
 ): Promise<RawAnswer> {
   const [ringKey] = ring.keys
   if (ringKey === undefined) throw new Error('without a ring key, agents do not talk to each other')
-  const options = {
+  const outgoing = request({ ...clientOptions(address, ringKey), method, path, ...repeated })
+  return await answerOf(outgoing, body).catch((cause: unknown) => {
+    throw new PeerUnreachableError(unreachableText(name, address, cause), { cause })
+  })
+}
+
+/**
+ * Opens a stream of bytes to another balancer's agent, by HTTP's `Upgrade`. The caller must close it.
+ * @throws the system's error, or an error that says that the agent refuses the stream
+ */
+export function openPeerStream(
+  address: Address,
+  balancerKey: Uint8Array,
+  path: string,
+  signal: AbortSignal,
+): Promise<Duplex> {
+  return new Promise((resolve, reject) => {
+    const outgoing = request({ ...clientOptions(address, balancerKey), path, headers: UPGRADE, signal })
+    outgoing.on('upgrade', (_response, stream, firstBytes) => {
+      stream.setTimeout(0).on('error', () => stream.destroy())
+      stream.unshift(firstBytes)
+      resolve(stream)
+    })
+    outgoing.on('response', () => outgoing.destroy(new Error('its agent refuses the stream')))
+    outgoing.on('timeout', () => outgoing.destroy(new Error('no answer in time')))
+    outgoing.on('error', reject).end()
+  })
+}
+
+function clientOptions({ ip, port }: Address, key: Uint8Array) {
+  return {
     ...TLS,
-    host: address.ip,
-    port: address.port,
-    method,
-    path,
+    host: ip,
+    port,
     agent: false,
     timeout: ANSWER_MS_MAX,
-    ...repeated,
-    pskCallback: () => pskOf(ringKey),
+    pskCallback: () => pskOf(key),
     // A server can ignore the key, and send a certificate that it has got for any public name.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
       raw && new Error('it has sent a certificate instead of using the key'),
   }
-  return await answerOf(request(options), body).catch((cause: unknown) => {
-    throw new PeerUnreachableError(unreachableText(name, address, cause), { cause })
-  })
 }
 
 /** Adds the address to the user, for the history. Another agent can claim any user, but not any address. */

@@ -1,7 +1,9 @@
+import type { Duplex } from 'node:stream'
 import { type ApiBackend, NotFoundError, RefusedError, toRawRequest } from '../../api/index.ts'
 import {
   askPeer,
   keepConnections,
+  openPeerStream,
   type RepeatedRequest,
   type RingKeys,
   startPeerApi,
@@ -41,6 +43,16 @@ export interface Peers extends PeerQueries {
   ) => Promise<unknown>
   /** Asks another balancer for its certificates. Undefined without a ring key or a balancer key. */
   readonly requestCertificates: ((node: string) => ReturnType<ApiBackend['requestFrom']>) | undefined
+  /** Undefined without a ring key, a balancer key, or the port. */
+  readonly balancerStreams: BalancerStreams | undefined
+}
+
+/** Streams of bytes between two agents that both have the balancer key. Whoever gets a stream must close it. */
+export interface BalancerStreams {
+  /** @throws if the agent does not answer, has another key, or refuses the stream */
+  open(node: string, signal: AbortSignal): Promise<Duplex>
+  /** Returns the owner for a stream that another agent opens. Without an owner, the stream is refused. */
+  accept: ((node: string) => ((stream: Duplex) => void) | undefined) | undefined
 }
 
 /**
@@ -54,10 +66,31 @@ export async function startPeers(
 ): Promise<Peers> {
   const { balancer_key: balancerKey } = cluster
   const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
+  const addressOf = (node: string) => {
+    const member = serf.members().find(({ name }) => name === node)
+    if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
+    return { ip: member.ip, port: portFor(member.port) }
+  }
+  const balancerStreams: BalancerStreams | undefined =
+    ring && balancerKey && api.peer_port !== false
+      ? {
+          open: async (to, signal) => {
+            const query = new URLSearchParams({ from: serf.local().name, to })
+            return await openPeerStream(addressOf(to), balancerKey, `/?${query}`, signal)
+          },
+          accept: undefined,
+        }
+      : undefined
+  const acceptStream = (path: string) => {
+    const query = new URLSearchParams(path.slice('/?'.length))
+    // A member without the key can pass a connection on to another balancer.
+    const isForThisNode = query.get('to') === serf.local().name
+    return isForThisNode ? balancerStreams?.accept?.(query.get('from') ?? '') : undefined
+  }
   if (ring !== undefined && api.peer_port !== false) {
     // With port 0, the system has chosen the port of gossip.
     const address = { ip: cluster.bind.ip, port: portFor(cluster.bind.port || serf.local().port) }
-    const deps = { log: componentLog(log, 'api'), balancerKey, backend }
+    const deps = { log: componentLog(log, 'api'), balancerKey, backend, acceptStream }
     try {
       const isMember = (ip: string) =>
         serf.members().some(member => member.ip === ip && member.status === 'alive')
@@ -70,10 +103,9 @@ export async function startPeers(
   const ask =
     (keys: RingKeys | undefined, repeated?: RepeatedRequest): Peers['requestFrom'] =>
     (node, request) => {
-      const member = serf.members().find(({ name }) => name === node)
-      if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
+      const address = addressOf(node)
       if (keys === undefined || api.peer_port === false) throw new RefusedError(NO_KEY)
-      return askPeer(node, { ip: member.ip, port: portFor(member.port) }, keys, request, repeated)
+      return askPeer(node, address, keys, request, repeated)
     }
   const askAsBalancer = ring && balancerKey && ask({ keys: [balancerKey] })
   const agent = keepConnections()
@@ -94,6 +126,7 @@ export async function startPeers(
     ...peerQueries({ serf, clock, log }),
     requestFrom: ask(ring),
     requestAsBalancer: askAsBalancer,
+    balancerStreams,
     requestCertificates:
       askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
   }

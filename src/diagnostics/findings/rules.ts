@@ -268,6 +268,7 @@ export const NODE_RULES: readonly Rule[] = [
   ['certificate', c => isCertificateMessage(c.warning)],
   ['warning', hasWarning('certificates-without-key', 'certificates-unshared')],
   ['warning', hasWarning('failover-hook-fails')],
+  ['warning', hasWarning('stick-tables-unshared')],
   ['journal', c => c.facts.journalProblem !== undefined],
   ['disk-full', hasWarning('disk-full')],
   ['drift', c => recentDrift(c) !== undefined],

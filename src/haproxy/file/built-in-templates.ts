@@ -53,12 +53,10 @@ global
 {{#each extra.global}}
     {{this}}
 {{/each}}
-{{#if settings.peersSocket}}
-    localpeer muster
-
-peers muster
-    bind unix@{{settings.peersSocket}} mode 600{{#if settings.chroot}} user haproxy{{/if}}
-    server muster
+{{#if settings.hasStickTables}}
+{{#each settings.peersLines}}
+{{this}}
+{{/each}}
 {{/if}}
 
 defaults
@@ -170,6 +168,9 @@ const EXTRA_LINES = `
 /** Settings for both backends of a pool. */
 const BACKEND = `
     balance {{balance}}
+{{#if hashes}}
+    hash-type consistent
+{{/if}}
     timeout connect {{timeoutConnectMs}}ms
     timeout server {{timeoutServerMs}}ms
     timeout queue {{timeoutQueueMs}}ms
@@ -188,10 +189,10 @@ const BACKEND = `
     default-server slowstart {{settings.slow_start}}ms
 {{/if}}`
 
-/** A pool's two backends can share a stick table, because their servers have the same names. */
+/** An entry names its server by the address, which is the same in both backends of a pool, and on all balancers. */
 const STICK_TABLE = `
 {{#if stickOn}}
-    stick-table type {{stickType}} size 100k expire 30m peers muster
+    stick-table type {{stickType}} size 100k expire 30m srvkey addr peers muster
     stick on {{stickOn}}
 {{/if}}`
 

@@ -20,12 +20,15 @@ import {
 import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import { ACCESS_LOG_FORMAT } from './access-log.ts'
 import { luaLines, watchLines } from './lua.ts'
+import { peersLines } from './peers.ts'
 import { forwardedLines, limitLines, streamLimitLines, TABLE_LINES, targetLines } from './visitors.ts'
 
 /** A numbered `server` line. `occupant` is the `ip:port` that uses it, undefined if none does. */
 interface Slot {
   readonly number: number
   readonly occupant: string | undefined
+  /** The occupant, or the former one of a free slot. */
+  readonly lastOccupant?: string | undefined
 }
 
 export type TemplateData = ReturnType<typeof templateData>
@@ -57,7 +60,7 @@ export function templateData(
     const inPool = servers.filter(server => server.pool === name)
     return {
       ...poolData(name, config, pool),
-      slots: slotsData(slots.get(name) ?? [], inPool),
+      slots: slotsData(slots.get(name) ?? [], inPool, config, pool),
       get servers() {
         return namedServers(sorted(inPool.filter(isNotStatic)), staticServers?.names)
       },
@@ -96,8 +99,9 @@ export function templateData(
       luaLines: luaLines(config),
       /** Sections with the stick tables of `limitLines`. */
       tableLines: TABLE_LINES,
-      /** Over this socket, old workers send stick tables to the new one. Null without tables. */
-      peersSocket: pools.some(({ stickOn }) => stickOn !== null) ? socketPaths(config).peers : null,
+      hasStickTables: pools.some(({ stickOn }) => stickOn !== null),
+      /** Lines for the end of `global`. Tables with `peers muster` survive reloads, and all balancers share them. */
+      peersLines: peersLines(config),
       /** The `log-format` of the access log. Null: there is none. */
       accessLog: config.access_log === false ? null : ACCESS_LOG_FORMAT,
       tcp: poolsAndFrontends.some(({ mode }) => mode === 'tcp'),
@@ -220,6 +224,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     name,
     tcp: pool.mode === 'tcp',
     balance: pool.balance,
+    /** True if `balance` chooses the server by a hash. */
+    hashes: hashes(pool),
     checkPath: check.http,
     checkHost: check.host,
     checkExpect: check.expect,
@@ -341,13 +347,56 @@ function namedServers(
   })
 }
 
-function slotsData(slots: readonly Slot[], servers: readonly TemplateServer[]): ServerData[] {
+function slotsData(
+  slots: readonly Slot[],
+  servers: readonly TemplateServer[],
+  config: BalancerConfig,
+  pool: PoolSettings,
+): ServerData[] {
+  const ids = hashes(pool) && config.address.length > 0 ? idsByAddress(slots) : undefined
+  const firstId = firstSlotId(config, pool)
   const byEndpoint = new Map(servers.map(server => [formatAddress(server), server]))
   return slots.map(({ number, occupant }) => {
     const server = occupant === undefined ? undefined : byEndpoint.get(occupant)
-    const id = 100 + number // id 99 belongs to the server where requests wait
-    return serverData(`slot${number}`, id, server ?? freeSlot(number))
+    return serverData(`slot${number}`, ids?.get(number) ?? firstId + number, server ?? freeSlot(number))
   })
+}
+
+function hashes({ balance }: PoolSettings): boolean {
+  return /^(?:source|uri|url_param|hdr|hash|rdp-cookie)/.test(balance)
+}
+
+/** No pool has so many slots. */
+const SLOT_IDS = 100_000
+/** HAProxy's consistent hashing uses only the lowest 20 bits of an id. */
+const HASHED_IDS = 2 ** 20
+
+/**
+ * If no server has the address in an entry of a stick table, HAProxy takes the server with the entry's id.
+ * So each balancer has ids of its own. Otherwise one server would get all clients of a server that has gone.
+ */
+function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number {
+  const first = 100 // id 99 belongs to the server where requests wait
+  if (stickTable(sticky).stickOn === null) return first
+  return first + HASHED_IDS + (fnv1a(node.name) % 20_000) * SLOT_IDS
+}
+
+/**
+ * Consistent hashing places a server by its id, and each balancer fills its slots in another order. With
+ * ids from the addresses, all balancers choose the same server. Only a reload changes an id, so a free
+ * slot keeps the last one.
+ * @returns the ids by the numbers of the slots that have had a server
+ */
+function idsByAddress(slots: readonly Slot[]): Map<number, number> {
+  const key = (slot: Slot) => `${slot.occupant === undefined ? 'free' : ''} ${slot.lastOccupant}`
+  const used = slots.filter(slot => slot.lastOccupant !== undefined)
+  const slotsById = new Map<number, number>()
+  for (const { number, lastOccupant = '' } of used.sort((a, b) => (key(a) < key(b) ? -1 : 1))) {
+    let id = SLOT_IDS + (fnv1a(lastOccupant) % (HASHED_IDS - 2 * SLOT_IDS))
+    while (slotsById.has(id)) id++
+    slotsById.set(id, number)
+  }
+  return new Map([...slotsById].map(([id, number]) => [number, id]))
 }
 
 /** Cookies are made from addresses, so each free slot has its own unused address (RFC 5737). */

@@ -1,0 +1,153 @@
+/** Shares the stick tables with the other balancers, through the agents' port (docs/decisions/0032). */
+import type { Duplex } from 'node:stream'
+import { type Clock, type Log, messageOf, sleep } from '../../base/index.ts'
+import { type BalancerStreams, otherBalancers } from '../../cluster/index.ts'
+import type { Balancer, TableLink } from '../../haproxy/index.ts'
+import type { Warning } from '../../messages/index.ts'
+import type { Engine } from '../../serf/index.ts'
+
+interface StickTablesDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
+  readonly balancer: Pick<Balancer, 'hasSharedTables' | 'onReceipt'>
+  /** Undefined without the keys. Then nothing is shared, and a warning says so. */
+  readonly streams: BalancerStreams | undefined
+  readonly linksMax: number
+  /** Connects a stream with HAProxy's link of this number. */
+  readonly link: (stream: Duplex, number: number) => TableLink
+}
+
+/** Another member with the role of a balancer. It may lack the balancer key. */
+interface Partner {
+  /** Since when this balancer may lack entries of the partner. Undefined while it has all. */
+  behindSinceMs: number | undefined
+  /** HAProxy remembers for each link what it has sent. So a partner keeps its number. */
+  number?: number
+  link?: TableLink | undefined
+  readonly gone: AbortController
+}
+
+/** The pause before the next attempt to link. It doubles while the attempts fail. */
+const RETRY_MS_MIN = 20
+const RETRY_MS_MAX = 2_000
+/** After this time without a partner's entries, a warning says so, and nothing waits for them any longer. */
+const PATIENCE_MS = 10_000
+
+/** Keeps a link to each other balancer while HAProxy has such tables. Of two balancers, the one with the lower name opens it. */
+export class StickTables {
+  readonly #deps: StickTablesDeps
+  readonly #partners = new Map<string, Partner>()
+
+  constructor(deps: StickTablesDeps) {
+    this.#deps = deps
+  }
+
+  /** @returns a function that ends all links */
+  start(): () => void {
+    const { serf, balancer, streams } = this.#deps
+    const subscriptions = [
+      serf.onChange(() => this.#update()),
+      balancer.onReceipt(() => this.#update()),
+    ]
+    if (streams !== undefined) streams.accept = name => this.#accept(name)
+    this.#update()
+    return () => {
+      for (const unsubscribe of subscriptions) unsubscribe()
+      if (streams !== undefined) streams.accept = undefined
+      this.#setPartners([])
+    }
+  }
+
+  /** True while this balancer gets the entries of another one, as after a start. At most for 10 s. */
+  isLearningFrom(name: string): boolean {
+    const partner = this.#partners.get(name)
+    return partner?.behindSinceMs !== undefined && !this.#isOverdue(partner)
+  }
+
+  warnings(): Warning[] {
+    const silent = [...this.#partners].filter(([, partner]) => this.#isOverdue(partner))
+    if (silent.length === 0) return []
+    return [{ code: 'stick-tables-unshared', silent: silent.map(([name]) => name).sort() }]
+  }
+
+  #isOverdue({ behindSinceMs }: Partner): boolean {
+    return behindSinceMs !== undefined && this.#deps.clock.nowMs() - behindSinceMs >= PATIENCE_MS
+  }
+
+  #update(): void {
+    const { serf, balancer } = this.#deps
+    if (!balancer.hasSharedTables()) return this.#setPartners([])
+    // A link stays while it works, whatever the ring says about its member.
+    const linked = [...this.#partners].filter(([, { link }]) => link !== undefined)
+    this.#setPartners([...otherBalancers(serf), ...linked.map(([name]) => name)])
+  }
+
+  #setPartners(names: readonly string[]): void {
+    const { clock, serf, streams } = this.#deps
+    for (const [name, { gone, link }] of this.#partners) {
+      if (names.includes(name)) continue
+      this.#partners.delete(name)
+      gone.abort()
+      link?.close()
+    }
+    for (const name of names) {
+      if (this.#partners.has(name)) continue
+      const partner = { behindSinceMs: clock.nowMs(), gone: new AbortController() }
+      this.#partners.set(name, partner)
+      if (streams !== undefined && serf.local().name < name)
+        void this.#keepLinked(name, partner, streams)
+    }
+  }
+
+  async #keepLinked(name: string, partner: Partner, streams: BalancerStreams): Promise<void> {
+    const { clock, log } = this.#deps
+    const { signal } = partner.gone
+    let pauseMs = RETRY_MS_MIN
+    let isLogged = false
+    while (!signal.aborted) {
+      try {
+        if (await this.#link(partner, await streams.open(name, signal))) pauseMs = RETRY_MS_MIN
+      } catch (failure) {
+        if (!isLogged && this.#isOverdue(partner))
+          log.warn({ balancer: name, reason: messageOf(failure) }, 'stick tables are not shared')
+      }
+      isLogged = this.#isOverdue(partner)
+      await sleep(clock, pauseMs, signal).catch(() => undefined)
+      pauseMs = Math.min(RETRY_MS_MAX, pauseMs * 2)
+    }
+  }
+
+  #accept(name: string): ((stream: Duplex) => void) | undefined {
+    const partner = this.#partners.get(name)
+    return partner && (stream => void this.#link(partner, stream))
+  }
+
+  /** Resolves when the link has ended. @returns true if it has worked */
+  async #link(partner: Partner, stream: Duplex): Promise<boolean> {
+    const number = partner.number ?? this.#freeNumber()
+    if (number === undefined || partner.gone.signal.aborted) {
+      stream.destroy()
+      return false
+    }
+    partner.link?.close()
+    const link = this.#deps.link(stream, number)
+    partner.link = link
+    partner.number = number
+    partner.behindSinceMs ??= this.#deps.clock.nowMs()
+    const hasWorked = await Promise.race([link.learned.then(() => true), link.ended.then(() => false)])
+    if (hasWorked && partner.link === link) partner.behindSinceMs = undefined
+    await link.ended
+    if (partner.link !== link || partner.gone.signal.aborted) return hasWorked
+    partner.link = undefined
+    partner.behindSinceMs ??= this.#deps.clock.nowMs()
+    this.#update()
+    return hasWorked
+  }
+
+  #freeNumber(): number | undefined {
+    const taken = new Set([...this.#partners.values()].map(({ number }) => number))
+    for (let number = 1; number <= this.#deps.linksMax; number++) if (!taken.has(number)) return number
+    return undefined
+  }
+}
