@@ -101,7 +101,10 @@ test('the entries survive reloads, a killed HAProxy and a killed agent, with any
   await addUsersAt(1)
   await expectSameServers()
 
-  for (const balancer of balancers) await tier.ask(balancer, 'apply', '--reload')
+  for (const balancer of balancers) {
+    await tier.ask(balancer, 'apply', '--reload')
+    await untilEntries(balancer, 8)
+  }
   await addUsersAt(2)
   await expectSameServers()
 
