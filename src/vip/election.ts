@@ -91,6 +91,8 @@ const OFFER_MS = 5_000
 const OFFER_PAUSE_MS = 10_000
 /** The holder's report can say that it has given up before the new holder has seen the address. */
 const TAKING_LINGER_MS = 1_000
+/** The old holder can lose the address before the new holder's report says that it has it. */
+const NEW_HOLDER_MS_MAX = 3_000
 /** Packets that are on their way to the old holder can still open connections. */
 const DRAIN_MS_MIN = 1_000
 /** Some routers keep the old holder in their ARP cache, and bring it new connections. */
@@ -133,6 +135,11 @@ export class Election {
 
   get offer(): Offer | undefined {
     return this.#offer
+  }
+
+  /** True while this former holder has connections, and a holder may pass their packets on. */
+  isFinishing(nowMs: number): boolean {
+    return this.memory.isDraining && this.holders.vacantMs(nowMs) < NEW_HOLDER_MS_MAX
   }
 
   /** Begins a planned move. It ends with a new holder, or without one when `offer` is undefined again. */

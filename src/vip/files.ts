@@ -35,6 +35,8 @@ export function priorityText(priority: number): string {
  * - The script is for the time without an agent. It fails twice only if HAProxy is not started again.
  * - No real-time scheduling. At a reload, keepalived 2.2.7 lowers its limit for that, and cannot raise it again
  *   without CAP_SYS_RESOURCE. The kernel then kills it.
+ * - Without `vrrp_lower_prio_no_advert`, each packet that the holder refuses delays its next advertisement. A new
+ *   balancer that is not its peer yet would silence it.
  * - The refresh repairs ARP caches that have learned a frozen or former holder.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
@@ -45,6 +47,7 @@ global_defs {
   vrrp_version 3
   vrrp_notify_fifo "${settings.directory}/states.fifo"
   vrrp_check_unicast_src
+  vrrp_lower_prio_no_advert true
   vrrp_garp_master_refresh 5
   vrrp_priority -20
   max_auto_priority -1

@@ -5,7 +5,7 @@ import { bootId, type Deps, Listeners, messageOf, type Timer } from '../base/ind
 import type { ServiceStatus } from '../supervisor/index.ts'
 import { type AddressDeps, SharedAddress } from './address.ts'
 import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './drivers/keepalived.ts'
-import { hasNetworkRights, hasProgram, hostAddresses } from './drivers/network.ts'
+import { hasNetworkRights, hasProgram, hostAddresses, resetConnections } from './drivers/network.ts'
 import { readJson, writeNow } from './drivers/state-file.ts'
 import { memory } from './election.ts'
 import { balancingOfferOf, targetOf } from './offers.ts'
@@ -233,11 +233,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   async drain(signal: AbortSignal): Promise<number> {
     const { clock, settings } = this.#deps
     const waitedMs = clock.nowMs() - (this.#leavingSinceMs ?? clock.nowMs())
-    // Without a holder, no packet of those connections arrives.
     const draining = () =>
-      [...this.#addresses.values()].filter(
-        ({ election }) => election.memory.isDraining && election.holders.names.length > 0,
-      )
+      [...this.#addresses.values()].filter(({ election }) => election.isFinishing(clock.nowMs()))
     await this.#waitUntil(() => draining().length === 0, settings().failover.drain - waitedMs, signal)
     return draining().reduce(
       (sum, address) => sum + (address.report(clock.nowMs()).connections ?? 0),
@@ -249,6 +246,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   async stop(): Promise<void> {
     if (this.#state !== 'running') return
     this.#state = 'stopped'
+    // Nobody will pass their packets on, and HAProxy would wait for them until it is killed.
+    for (const { ip, election } of this.#addresses.values())
+      if (election.memory.isDraining) await resetConnections(ip)
     await this.#configuring
     await this.#keepalived.stop()
     this.wake()
@@ -322,7 +322,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     for (const address of this.#addresses.values()) {
       const { ip, election } = address
       address.isRemoved = !ips.includes(ip)
-      const isNeeded = election.memory.isDraining && election.holders.names.length > 0
+      const isNeeded = election.isFinishing(nowMs)
       if (!address.isRemoved || this.#isStarting || isNeeded || this.#canHandOver(address)) continue
       this.#addresses.delete(ip)
       const release = this.#release(address).finally(() => this.#releases.delete(release))
