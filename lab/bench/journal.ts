@@ -3,7 +3,7 @@ import { join, resolve } from 'node:path'
 import { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import type { JournalCost } from './journaled.ts'
-import { median } from './table.ts'
+import { median } from '../harness/median.ts'
 
 const JOURNALED = resolve(import.meta.dirname, 'journaled.ts')
 const REPETITIONS = 3

@@ -3,7 +3,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { systemClock, silentLog } from '../../src/base/index.ts'
 import { type Journal, type JournalEntry, openJournal } from '../../src/journal/index.ts'
-import { median } from './table.ts'
+import { median } from '../harness/median.ts'
 
 export interface JournalCost {
   readonly recordsPerSecond: number

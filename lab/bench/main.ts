@@ -11,6 +11,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { programPath } from '../harness/programs.ts'
 import { actsTable } from './acts.ts'
+import { addressTable } from './address.ts'
 import type { Table } from './bench.ts'
 import { containersTable } from './containers.ts'
 import { convergenceTable } from './convergence.ts'
@@ -41,6 +42,10 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   heal: { what: 'a power cut: until N replicas are in traffic, beside Docker Swarm', table: healTable },
   step: { what: 'a step in the traffic: until new replicas start', table: stepTable },
   wake: { what: 'a first request at min: 0', table: wakeTable },
+  address: {
+    what: 'a shared address: gaps and planned moves, beside static keepalived',
+    table: addressTable,
+  },
   hundred: { what: '100 servers joining within 5 s', table: hundredTable },
   empty: { what: 'a balancer replaced by an empty one', table: emptyTable },
   ring: {

@@ -7,7 +7,7 @@ import { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { MANY } from './plan-pool.ts'
 import type { ChangesCost, ManyCost } from './planned.ts'
-import { median } from './table.ts'
+import { median } from '../harness/median.ts'
 
 const PLANNED = resolve(import.meta.dirname, 'planned.ts')
 const SIZES = [10, 100, 200, 1_000, 5_000]

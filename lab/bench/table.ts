@@ -1,11 +1,5 @@
 /** Figures of two makes side by side. */
-
-export function median(values: readonly number[]): number {
-  const sorted = [...values].sort((a, b) => a - b)
-  const middle = sorted.length >> 1
-  const upper = sorted[middle] ?? Number.NaN
-  return sorted.length % 2 === 1 ? upper : ((sorted[middle - 1] ?? Number.NaN) + upper) / 2
-}
+import { median } from '../harness/median.ts'
 
 /** One line: medians, then the ratio ours/theirs, then the ranges. Without `theirs`, only our figures. */
 export function row(

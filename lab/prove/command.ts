@@ -12,12 +12,15 @@ import { EXIT } from '../../src/cli/output/exit.ts'
 import { printMessage } from '../../src/cli/output/output.ts'
 import { KINDS } from '../load/kinds.ts'
 import {
+  FAULTS,
   HOSTS_MAX,
   type ProveCommand,
   RATE_MAX,
   readProve,
+  ROUNDS_MAX,
   SCENARIOS,
   SOCKET_VARIABLE,
+  SPLITS,
   TROUBLES,
   WORDS,
 } from './options.ts'
@@ -27,7 +30,7 @@ export const command: CommandSpec = {
     option('--url <URL>', 'the site, http or https; a status from 200 to 399 is a good answer'),
     option(
       '--rate <N>',
-      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 300, scale 20)`,
+      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 300, scale and address 20)`,
     ),
     option('--kinds <LIST>', `some of ${KINDS.join(',')} (default: close,keep-alive, scenarios all)`),
     option(
@@ -43,7 +46,7 @@ export const command: CommandSpec = {
       'ids that servers have executed: a file, or http://SERVER/.muster/ledger (library muster/ledger); without it, POSTs that ran twice are not found',
     ),
     option('--ws-path <PATH>', 'path for WebSockets (default: /ws)'),
-    option('--ws-life <T>', 'maximum life of a WebSocket (default: 10s, scale 2s)'),
+    option('--ws-life <T>', 'maximum life of a WebSocket (default: 10s, scale 2s, address 3s)'),
     option('--server-header <H>', "response header with the server's name (default: x-backend-name)"),
     option('--echo', "a good answer must contain the request's id"),
     option('--insecure', 'accept any certificate'),
@@ -57,15 +60,29 @@ export const command: CommandSpec = {
     option('--replicas <N>', 'scale: the number of replicas (default: one more than hosts)'),
     option('--containers', 'scale: each host has a Docker engine, and runs containers; needs root'),
     option('--hosts-balance', 'scale: each host is a balancer, too'),
-    option('--acts <LIST>', `scale: some of ${TROUBLES.join(',')} (default: all)`),
+    option(
+      '--acts <LIST>',
+      `scale: some of ${TROUBLES.join(', ')}; address --faults: some of ${[...FAULTS, ...SPLITS].join(', ')} (default: all)`,
+    ),
     option('--quick', 'scale: only one power cut and one drain'),
+    option(
+      '--rounds <N>',
+      `address: how often each balancer is maintained, 1 to ${ROUNDS_MAX} (default: 5)`,
+    ),
+    option('--faults', 'address: faults instead of maintenance'),
+    option(
+      '--times <N>',
+      `address --faults: how often each fault happens, 1 to ${ROUNDS_MAX} (default: 10)`,
+    ),
   ],
-  choices: [...SCENARIOS, 'scale', ...WORDS],
+  choices: [...SCENARIOS, 'scale', 'address', ...WORDS],
   notes: `muster prove --url URL [options] -- COMMAND …   send requests to a site while COMMAND runs
 muster prove --url URL --duration 60s           only send requests
 muster prove SCENARIO [options]                 start a tier on this machine, and disturb it:
                                                 ${SCENARIOS.join(', ')}
 muster prove scale [options]                    start hosts that share N replicas; cut their power, freeze, split, drain them
+muster prove address [options]                  start balancers that share an address; drain, stop and start each
+muster prove address --faults [options]         cut their power, kill their programs, and count the moves of the address
 muster prove mark NAME                          in COMMAND: start a new act, a row of the table
 muster prove kill-begins [SERVER]               in COMMAND: call it before you kill or freeze SERVER
 muster prove kill-ends [SERVER]                 in COMMAND: call it when SERVER is gone, or runs again
@@ -87,6 +104,7 @@ Exit status: 0 if COMMAND succeeded, no request was lost or doubled, and all unk
     'muster prove --url http://10.0.0.1/ --kinds close,keep-alive,post --ledger /srv/executed -- ./deploy.sh',
     'muster prove churn --duration 10m --rate 300 --seed 7',
     'muster prove scale --hosts 2 --hosts-balance',
+    'muster prove address --faults --times 3 --seed 7',
   ],
   connection: 'none',
   async run(typed, _args, parsed) {
@@ -108,6 +126,8 @@ async function runProve(proof: ProveCommand): Promise<number> {
       return await (await import('./run.ts')).runProof(proof, interrupted.signal)
     if (proof.kind === 'scale')
       return await (await import('./scale/run.ts')).runScale(proof, interrupted.signal)
+    if (proof.kind === 'address')
+      return await (await import('./address/run.ts')).runAddress(proof, interrupted.signal)
     return await (await import('./scenario.ts')).runScenario(proof, interrupted.signal)
   } finally {
     for (const name of signals) process.off(name, onSignal)

@@ -86,6 +86,11 @@ test('wrong options are refused with an error that names them', async () => {
     [['scale', '--acts', 'flood'], /"flood" is none of power-cut/],
     [['scale', '--duration', '1m'], /--duration is not for the scenario scale/],
     [['scale', '--quick', '--hosts', '2'], /at least 3 hosts/],
+    [['scale', '--faults'], /--faults is only for the scenario address/],
+    [['address', '--hosts', '2'], /--hosts is only for the scenario scale/],
+    [['address', '--seed', '2'], /--seed needs --faults/],
+    [['address', '--faults', '--rounds', '2'], /--rounds does not go with --faults/],
+    [['address', '--faults', '--acts', 'drain'], /"drain" is none of power-cut/],
     [['mark'], /needs a name/],
     [['--nope'], /nope/],
   ] as const)

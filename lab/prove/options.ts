@@ -12,6 +12,21 @@ export type ScenarioName = (typeof SCENARIOS)[number]
 export const TROUBLES = ['power-cut', 'freeze', 'split', 'drain', 'shutdown'] as const
 export type Trouble = (typeof TROUBLES)[number]
 
+/** The things that `muster prove address --faults` does to the holder of the address, several times each. */
+export const FAULTS = [
+  'power-cut',
+  'haproxy',
+  'agent',
+  'keepalived',
+  'keepalived-parent',
+  'keepalived-child',
+  'servers',
+] as const
+/** The things that it does once, in the end. They cause two holders. */
+export const SPLITS = ['freeze', 'vrrp-cut', 'split'] as const
+export type Fault = (typeof FAULTS)[number]
+export type Split = (typeof SPLITS)[number]
+
 /** Options of all forms. */
 interface LoadOptions {
   /** Requests per second of each kind. */
@@ -60,6 +75,21 @@ export interface ScaleOptions extends LoadOptions {
   readonly isQuick: boolean
 }
 
+/** Options of `muster prove address`, which starts balancers of its own. */
+export interface AddressOptions extends LoadOptions {
+  readonly rounds: number
+}
+
+/** Options of `muster prove address --faults`. */
+export interface FaultOptions {
+  readonly faults: readonly (Fault | Split)[]
+  /** How often each of `FAULTS` happens. */
+  readonly times: number
+  /** Undefined: a random seed. */
+  readonly seed: number | undefined
+  readonly output: Format
+}
+
 /** The checked command line of `muster prove`, in one of its forms. */
 export type ProveCommand =
   /** A message from COMMAND to the `muster prove` that runs it. */
@@ -67,6 +97,7 @@ export type ProveCommand =
   | ({ readonly kind: 'run' } & RunOptions)
   | ({ readonly kind: 'scenario' } & ScenarioOptions)
   | ({ readonly kind: 'scale' } & ScaleOptions)
+  | ({ readonly kind: 'address' } & (AddressOptions | FaultOptions))
 
 /** The words that COMMAND can send, which are also arguments of `muster prove`. */
 export const WORDS = ['mark', 'kill-begins', 'kill-ends'] as const
@@ -74,6 +105,8 @@ export const SOCKET_VARIABLE = 'PROVE_SOCKET'
 export const RATE_MAX = 5000
 export const HOSTS_MAX = 10
 const REPLICAS_MAX = 20
+/** A run lists at most 1,000 acts. */
+export const ROUNDS_MAX = 50
 const SEED_MAX = 2 ** 32 - 1
 
 type TextOption =
@@ -91,6 +124,8 @@ type TextOption =
   | 'hosts'
   | 'replicas'
   | 'acts'
+  | 'rounds'
+  | 'times'
 
 /** The options as they were typed. */
 export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, string>> {
@@ -100,6 +135,7 @@ export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, 
   readonly containers?: boolean
   readonly hostsBalance?: boolean
   readonly quick?: boolean
+  readonly faults?: boolean
 }
 
 /**
@@ -116,12 +152,15 @@ export function readProve(
   if (WORDS.some(word => word === first)) return tellOf([...args, ...(command ?? [])])
   if (more.length > 0)
     throw new UsageError(`unexpected ${more.join(' ')}; write the command after --${SEE}`)
+  const { hosts, replicas, acts, containers, hostsBalance, quick, rounds, faults, times } = typed
+  if (first !== 'address') refuse({ rounds, faults, times }, 'is only for the scenario address')
   if (first === 'scale') return scaleOf(typed, command)
-  const { hosts, replicas, acts, containers, hostsBalance, quick } = typed
   refuse(
-    { hosts, replicas, acts, containers, 'hosts-balance': hostsBalance, quick },
+    { hosts, replicas, containers, 'hosts-balance': hostsBalance, quick },
     'is only for the scenario scale',
   )
+  if (first === 'address') return addressOf(typed, command)
+  refuse({ acts }, 'is only for the scenarios scale and address')
   return first === undefined ? runOf(typed, command) : scenarioOf(first, typed, command)
 }
 
@@ -167,7 +206,7 @@ function scenarioOf(
 ): ProveCommand {
   const scenario = SCENARIOS.find(known => known === name)
   if (scenario === undefined)
-    throw new UsageError(`"${name}" is none of ${SCENARIOS.join(', ')}, scale${SEE}`)
+    throw new UsageError(`"${name}" is none of ${SCENARIOS.join(', ')}, scale, address${SEE}`)
   refuseOwnSite(name, typed, command)
   return {
     kind: 'scenario',
@@ -199,6 +238,30 @@ function scaleOf(typed: TypedOptions, command: readonly string[] | undefined): P
     hostsBalance: typed.hostsBalance === true,
     troubles: acts?.split(',').map(word => toChoice('--acts', word, TROUBLES)) ?? TROUBLES,
     isQuick: quick === true,
+  }
+}
+
+function addressOf(typed: TypedOptions, command: readonly string[] | undefined): ProveCommand {
+  refuseOwnSite('address', typed, command)
+  const { duration, template, seed, times, acts, rounds, rate, kinds, timeout, wsLife } = typed
+  refuse({ duration, template }, 'is not for the scenario address')
+  if (typed.faults === true) {
+    refuse({ rounds, rate, kinds, timeout, 'ws-life': wsLife }, 'does not go with --faults')
+    const all = [...FAULTS, ...SPLITS]
+    return {
+      kind: 'address',
+      faults: acts?.split(',').map(word => toChoice('--acts', word, all)) ?? all,
+      times: toInteger('times', times, 1, ROUNDS_MAX) ?? 10,
+      seed: toInteger('seed', seed, 0, SEED_MAX),
+      output: formatOf(typed),
+    }
+  }
+  refuse({ seed, times, acts }, 'needs --faults')
+  return {
+    kind: 'address',
+    // A balancer that stops waits for WebSockets.
+    ...shared({ ...typed, wsLife: wsLife ?? '3s' }, 20, kindsOf(kinds ?? KINDS.join(','))),
+    rounds: toInteger('rounds', rounds, 1, ROUNDS_MAX) ?? 5,
   }
 }
 

@@ -99,7 +99,7 @@ export function present(findings: Findings, format: Format): void {
     const where = [how, server].filter(Boolean).join(', ')
     printMessage(
       printable(
-        `${countedAs}: ${at(sentAtMs)} ${kind} ${id} in "${act}": ${what} after ${tookMs.toFixed(0)} ms${where && `, ${where}`}`,
+        `${countedAs}: ${timeOfDay(sentAtMs)} ${kind} ${id} in "${act}": ${what} after ${tookMs.toFixed(0)} ms${where && `, ${where}`}`,
       ),
     )
   }
@@ -118,8 +118,8 @@ export function present(findings: Findings, format: Format): void {
 }
 
 /** The time of day in UTC, as in the logs. */
-function at(sentAtMs: number): string {
-  const wallMs = systemClock.wallMs() - (systemClock.nowMs() - sentAtMs)
+export function timeOfDay(atMs: number): string {
+  const wallMs = systemClock.wallMs() - (systemClock.nowMs() - atMs)
   return new Date(wallMs).toISOString().slice(11, 23)
 }
 

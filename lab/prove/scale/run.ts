@@ -11,7 +11,7 @@ import type { ScaleOptions } from '../options.ts'
 import { present, showProgress } from '../report.ts'
 import { type Act, actsOf, quickActsOf, type Stage, until } from './acts.ts'
 import { clientsOf } from './census.ts'
-import { hasOwnNetwork, runInOwnNetwork } from './own-network.ts'
+import { hasOwnNetwork, runInOwnNetwork } from '../own-network.ts'
 import { type ActWatched, objectionsTo, sentenceOf } from './sentences.ts'
 import { type Promised, watch } from './watch.ts'
 

@@ -1,9 +1,9 @@
-/** Gives `muster prove scale` a network of its own, in which it may lay cables. */
+/** Gives a scenario a network of its own, in which it may lay cables. */
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { EXIT } from '../../../src/cli/output/exit.ts'
-import { haproxyProgram } from '../../harness/haproxy-process.ts'
-import { programPath } from '../../harness/programs.ts'
+import { EXIT } from '../../src/cli/output/exit.ts'
+import { haproxyProgram } from '../harness/haproxy-process.ts'
+import { programPath } from '../harness/programs.ts'
 
 /** Set for the second process, which runs in the new network. */
 const INSIDE = 'PROVE_HAS_OWN_NETWORK'
@@ -57,6 +57,6 @@ function checkNetwork(flags: readonly string[]): void {
   if (status !== 0)
     throw new Error(
       `the hosts of this scenario are network namespaces, and this user cannot make them (${stderr.trim()}). ` +
-        'It needs the package iproute2, and root or user namespaces. The other scenarios need neither',
+        'It needs the package iproute2, and root or user namespaces. Only the scenarios scale and address need that',
     )
 }

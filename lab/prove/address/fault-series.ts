@@ -1,0 +1,188 @@
+/** `muster prove address --faults`: one fault causes at most one move, and leaves one holder. */
+import { messageOf, seededRandom, shuffle, systemClock, systemRandom } from '../../../src/base/index.ts'
+import { print, printJson, printMessage } from '../../../src/cli/output/output.ts'
+import { formatTable, printable } from '../../../src/cli/output/table.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import { median } from '../../harness/median.ts'
+import { type Fault, type FaultOptions, FAULTS, type Split, SPLITS } from '../options.ts'
+import { FAULT_TABLE, SPLIT_TABLE, untilAnswering } from './faults.ts'
+import { GapMeter } from './gap-meter.ts'
+import { movesText, Stage } from './stage.ts'
+
+const ASK_EVERY_MS = 10
+/** A balancer must be steady for 10 s before it gets the address for being better. */
+const TRUSTED_AFTER_MS = 11_000
+/** The ring has a second to find two holders. */
+const SPLIT_MS = 3000
+
+interface FaultResult {
+  readonly fault: Fault
+  readonly host: string
+  /** The balancers that have got the address, in order. */
+  readonly moves: readonly string[]
+  readonly gapMs: number
+}
+
+interface SplitResult {
+  readonly split: Split
+  /** The balancers that had the address. */
+  readonly holders: readonly string[]
+  /** The warning of `muster status`. */
+  readonly warning: string
+}
+
+interface Results {
+  readonly faults: FaultResult[]
+  readonly splits: SplitResult[]
+  readonly objections: string[]
+}
+
+/** Causes the faults, and prints the results. @returns whether all promises have held */
+export async function proveFaults(options: FaultOptions, signal: AbortSignal): Promise<boolean> {
+  const seed = options.seed ?? systemRandom.below(2 ** 32)
+  const isChosen = (fault: Fault | Split) => options.faults.includes(fault)
+  const faults = FAULTS.filter(isChosen).flatMap(fault => Array<Fault>(options.times).fill(fault))
+  printMessage(`address: 3 balancers share one address. The same faults again: --seed ${seed}`)
+  const results: Results = { faults: [], splits: [], objections: [] }
+  shuffle(faults, seededRandom(seed))
+  if (faults.length > 0)
+    await onNewStage(results, signal, stage => performSeries(stage, faults, results))
+  // `status` names two holders for ten minutes. On new hosts, no earlier fault can be the cause.
+  for (const split of SPLITS.filter(isChosen))
+    await onNewStage(results, signal, stage => performSplit(stage, split, results))
+
+  const { objections } = results
+  const passed = objections.length === 0 && !signal.aborted
+  if (options.output === 'json')
+    printJson({ passed, interrupted: signal.aborted, scenario: 'address', seed, ...results })
+  else if (results.faults.length > 0) print(tableOf(results.faults))
+  for (const objection of objections) printMessage(`failed: ${printable(objection)}`)
+  if (passed)
+    printMessage(
+      `proved: ${faults.length + results.splits.length} faults with seed ${seed}, and one holder after each`,
+    )
+  return passed
+}
+
+/** A failure of `work` becomes an objection. */
+async function onNewStage(
+  { objections }: Results,
+  signal: AbortSignal,
+  work: (stage: Stage) => Promise<void>,
+): Promise<void> {
+  const before = objections.length
+  if (signal.aborted) return
+  await using stage = await Stage.open(signal)
+  await work(stage).catch((failure: unknown) => signal.aborted || objections.push(messageOf(failure)))
+  if (objections.length > before && !signal.aborted) printMessage(stage.keepLogs())
+}
+
+/** Each move counts for the fault before it. So a late move back is not missed. */
+async function performSeries(stage: Stage, faults: readonly Fault[], results: Results): Promise<void> {
+  const { tier } = stage
+  using meter = new GapMeter(tier.site, ASK_EVERY_MS)
+  const steadySinceMs = new Map(tier.balancers.map(balancer => [balancer, systemClock.nowMs()]))
+  for (const [index, fault] of faults.entries()) {
+    const { name, movesMax, perform } = FAULT_TABLE[fault]
+    const holder = await stage.untilHolder()
+    const title = `${index + 1} ${holder.name}: ${name}`
+    const movesBefore = tier.moves.length
+    if (fault === 'servers') await untilOneIsTrusted(stage, steadySinceMs, holder)
+    meter.reset()
+    try {
+      await perform(stage, holder, meter)
+      await untilAnswering(stage, meter)
+      await stage.untilSteady()
+      steadySinceMs.set(holder, systemClock.nowMs())
+      await checkArp(stage)
+    } catch (cause) {
+      throw new Error(`${title}: ${messageOf(cause)}`, { cause })
+    }
+    const gapMs = Math.round(meter.gapMs())
+    if (index === faults.length - 1) await stage.pause(TRUSTED_AFTER_MS)
+    const moves = tier.moves.slice(movesBefore).map(move => move.to)
+    results.faults.push({ fault, host: holder.name, moves, gapMs })
+    printMessage(`${title}; ${movesText(moves)}; gap ${gapMs} ms`)
+    if (moves.length > movesMax)
+      results.objections.push(`${title}: ${moves.length} moves; ${movesText(moves)}`)
+  }
+}
+
+/** Without this, the gap would depend on the faults before. */
+async function untilOneIsTrusted(
+  stage: Stage,
+  steadySinceMs: ReadonlyMap<Machine, number>,
+  holder: Machine,
+): Promise<void> {
+  const times = [...steadySinceMs].flatMap(([balancer, sinceMs]) =>
+    balancer === holder ? [] : [sinceMs],
+  )
+  await stage.pause(Math.max(0, Math.min(...times) + TRUSTED_AFTER_MS - systemClock.nowMs()))
+}
+
+async function performSplit(stage: Stage, split: Split, results: Results): Promise<void> {
+  const { tier } = stage
+  const { name, begin, end } = SPLIT_TABLE[split]
+  const first = await stage.untilHolder()
+  const movesBefore = tier.moves.length
+  try {
+    await begin(stage, first)
+    await stage.untilNo(() =>
+      tier.moves.length > movesBefore ? undefined : 'no second balancer has taken the address',
+    )
+    await stage.pause(SPLIT_MS)
+    const holders = [
+      ...new Set([first.name, ...tier.moves.slice(movesBefore).map(move => move.to)]),
+    ].sort()
+    await end(stage, first)
+    const last = await stage.untilSteady()
+    await checkArp(stage)
+    const warning = await untilNamed(stage, last, holders)
+    results.splits.push({ split, holders, warning })
+    printMessage(
+      `${name}: ${holders.join(' and ')} had the address; now only ${last.name}. status says: ${printable(warning)}`,
+    )
+  } catch (cause) {
+    throw new Error(`${name}: ${messageOf(cause)}`, { cause })
+  }
+}
+
+/** Waits until a balancer's status warns of two holders, and names at least two of them. @returns the warning */
+async function untilNamed(
+  stage: Stage,
+  { name, agent }: Machine,
+  holders: readonly string[],
+): Promise<string> {
+  let warning = ''
+  await stage.untilNo(async () => {
+    const { findings = [] } = await agent.status()
+    warning = findings.find(({ code }) => code === 'vip-two-holders')?.sentence ?? ''
+    const named = holders.filter(holder => warning.includes(holder))
+    return named.length >= 2 ? undefined : `the status of ${name} does not name two holders`
+  })
+  return warning
+}
+
+/** @throws unless the holder, and nobody else, answers a client's ARP request */
+async function checkArp(stage: Stage): Promise<void> {
+  const answering = (await stage.tier.arping()).join(' and ')
+  const holder = await stage.untilHolder()
+  if (answering !== holder.name)
+    throw new Error(
+      `${holder.name} has the address, but arping is answered by ${answering || 'nobody'}`,
+    )
+}
+
+function tableOf(results: readonly FaultResult[]): string {
+  const rows = FAULTS.flatMap(fault => {
+    const own = results.filter(result => result.fault === fault)
+    if (own.length === 0) return []
+    const [moves, gaps] = [own.map(result => result.moves.length), own.map(result => result.gapMs)]
+    const figures = [own.length, Math.max(...moves), median(gaps), Math.min(...gaps), Math.max(...gaps)]
+    return [[FAULT_TABLE[fault].name, ...figures.map(figure => figure.toFixed(0))]]
+  })
+  return formatTable([
+    ['FAULT', 'TIMES', 'MOST MOVES', 'MEDIAN GAP MS', 'SHORTEST', 'LONGEST'],
+    ...rows,
+  ])
+}

@@ -1,0 +1,100 @@
+/** The faults of `muster prove address --faults`. Each hits the holder of the address, and is repaired afterwards. */
+import { systemClock } from '../../../src/base/index.ts'
+import type { Victim } from '../../harness/address-tier.ts'
+import type { Machine } from '../../harness/machine-tier.ts'
+import type { Fault, Split } from '../options.ts'
+import type { GapMeter } from './gap-meter.ts'
+import type { Stage } from './stage.ts'
+
+/** Longer than the second after which the other balancers call an agent silent. */
+const AGENT_AWAY_MS = 2000
+
+export interface FaultRow {
+  readonly name: string
+  readonly movesMax: number
+  /** Causes the fault, waits until the site answers again, and repairs what does not repair itself. */
+  perform(stage: Stage, holder: Machine, meter: GapMeter): Promise<void>
+}
+
+export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
+  'power-cut': {
+    name: 'power cut',
+    movesMax: 1,
+    async perform(stage, holder, meter) {
+      await stage.tier.cutPower(holder)
+      await untilReplaced(stage, holder, meter)
+      await stage.step(`${holder.name} boots`, stage.tier.boot(holder))
+    },
+  },
+  haproxy: killing('haproxy', 'HAProxy killed', 1),
+  agent: {
+    name: 'agent killed',
+    movesMax: 1,
+    async perform(stage, holder) {
+      await stage.tier.kill(holder, 'agent')
+      await stage.pause(AGENT_AWAY_MS)
+      holder.agent = stage.tier.startAgain(holder.name, holder.host)
+    },
+  },
+  keepalived: killing('keepalived', 'keepalived killed', 1),
+  'keepalived-parent': killing('keepalived-parent', "keepalived's parent killed", 1),
+  // The parent starts a new child at once, which may take the address back.
+  'keepalived-child': killing('keepalived-child', "keepalived's child killed", 2),
+  servers: {
+    name: 'all servers unreachable',
+    movesMax: 1,
+    async perform(stage, holder, meter) {
+      await stage.tier.cutServers(holder)
+      await untilReplaced(stage, holder, meter)
+      await stage.tier.heal()
+    },
+  },
+}
+
+export interface SplitRow {
+  readonly name: string
+  begin(stage: Stage, holder: Machine): Promise<void>
+  end(stage: Stage, holder: Machine): Promise<void>
+}
+
+export const SPLIT_TABLE: Readonly<Record<Split, SplitRow>> = {
+  freeze: {
+    name: 'the holder freezes',
+    begin: ({ tier }, holder) => tier.freeze(holder),
+    end: ({ tier }, holder) => tier.thaw(holder),
+  },
+  'vrrp-cut': {
+    name: 'no VRRP between the balancers',
+    begin: ({ tier }) => tier.cutVrrp(),
+    end: ({ tier }) => tier.heal(),
+  },
+  split: {
+    name: 'no packet between the balancers',
+    begin: ({ tier }) => tier.cutBalancers(),
+    end: ({ tier }) => tier.heal(),
+  },
+}
+
+/** The supervisor, or keepalived's parent, starts the victim again. */
+function killing(victim: Victim, name: string, movesMax: number): FaultRow {
+  async function perform(stage: Stage, holder: Machine): Promise<void> {
+    const { tier } = stage
+    const working = () => tier.pidsOf(holder, victim === 'haproxy' ? victim : 'keepalived-child')
+    const before = working()
+    await tier.kill(holder, victim)
+    await stage.untilNo(() =>
+      working().some(pid => !before.includes(pid)) ? undefined : `${victim} does not run again`,
+    )
+  }
+  return { name, movesMax, perform }
+}
+
+async function untilReplaced(stage: Stage, holder: Machine, meter: GapMeter): Promise<void> {
+  await stage.untilHolder(holder)
+  await untilAnswering(stage, meter)
+}
+
+export async function untilAnswering(stage: Stage, meter: GapMeter): Promise<void> {
+  const sinceMs = systemClock.nowMs()
+  await stage.untilNo(() => (meter.isAnswering(sinceMs) ? undefined : 'the site does not answer'))
+}
