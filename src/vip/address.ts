@@ -157,7 +157,7 @@ export class SharedAddress {
     this.#oldestSinceMs = undefined
     this.#mustEndKeepAlive = !this.election.isHolder
     // After a crash, old sockets would make clients hang instead of getting a reset.
-    if (this.election.isHolder && this.#table === undefined)
+    if (this.election.isHolder && this.#obstacle !== 'no-ss')
       this.#start('forget', 0, async () => void (await network.forgetEndedConnections(this.ip)))
   }
 

@@ -225,9 +225,12 @@ export class Election {
   #claims({ self, others, vrrp }: View, nowMs: number): Claim[] {
     const { hold, term } = this.memory
     // A backup hears a holder. So that holder works, even if its agent is gone.
-    const isHeard = vrrp?.state === 'BACKUP' && !others.some(other => other.isPresent && other.held)
+    const isHeard = vrrp?.state === 'BACKUP'
+    const lastTerm = Math.max(term, ...others.map(other => other.term))
+    const isCredible = (other: Other) =>
+      other.isFresh || (other.term === lastTerm && (other.isPresent || isHeard))
     const claims: Claim[] = others.flatMap(other =>
-      other.held !== undefined && (other.isPresent || isHeard) ? { ...other, ...other.held } : [],
+      other.held !== undefined && isCredible(other) ? { ...other, ...other.held } : [],
     )
     const own = hold && {
       node: self.node,

@@ -43,7 +43,7 @@ export class Holders {
 
   /** @returns the move, if the address has a new holder */
   look(claims: readonly Claim[], others: readonly Other[], nowMs: number): Move | undefined {
-    const key = JSON.stringify(claims.map(({ node, term }) => [node, term]).sort())
+    const key = JSON.stringify(claims.map(({ node, term }) => `${term} ${node}`).sort())
     if (key !== this.#claims.key) this.#claims = { key, sinceMs: nowMs }
     const isPlanned = claims.some(({ offer }) => claims.some(({ node }) => node === offer?.to))
     const fromMs = this.#claims.sinceMs + (isPlanned ? CONFIRM_PLANNED_MS : CONFIRM_MS)

@@ -103,6 +103,11 @@ export class OtherBalancers {
     return (this.#states.get(node) ?? 'left') !== 'left'
   }
 
+  /** True if the ring knows no other balancer. */
+  get isEmpty(): boolean {
+    return this.#states.size === 0
+  }
+
   /** True if each alive balancer has answered this agent. */
   haveAllAnswered(): boolean {
     const hasAnswered = (node: string) =>
@@ -153,8 +158,9 @@ export class OtherBalancers {
         throw new Error(`at most ${OTHERS_MAX + 1} balancers can share addresses`)
       this.#known.delete(oldest[0])
     }
+    const isNews = this.#known.get(report.node)?.report.version !== report.version
     this.#known.set(report.node, { report, heardAtMs: nowMs })
     this.#failures.delete(report.node)
-    this.#onReport()
+    if (isNews) this.#onReport()
   }
 }

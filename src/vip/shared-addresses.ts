@@ -283,7 +283,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#checkHost(nowMs)
     this.#measure(nowMs)
     const hasHook = failover.hook !== null
-    const hasHeardAll = !this.#deps.ring.isJoining() && this.#others.haveAllAnswered()
+    const mayMissSome = this.#deps.ring.isJoining() || (hasHook && this.#others.isEmpty)
+    const hasHeardAll = !mayMissSome && this.#others.haveAllAnswered()
     this.#isStarting &&=
       !hasHeardAll && nowMs - this.#startedAtMs < START_MS_MAX[hasHook ? 'hook' : 'arp']
     const addresses = hostAddresses()
@@ -462,8 +463,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
 
   #problemsOf(address: SharedAddress, nowMs: number): AddressProblem[] {
     const { ip, election, routerId } = address
-    const own = address.problems()
     const isStarting = nowMs - this.#startedAtMs < START_MS_MAX.arp || this.#isStarting
+    const own = isStarting ? [] : address.problems() // the owner may be a balancer that has not answered yet
     const problems = [...election.holders.problems(isStarting || own.length > 0, nowMs), ...own]
     const chosen = this.#deps.settings().failover.interface ?? undefined
     if (!address.isPlaced) problems.push({ code: 'vip-no-interface', ip, interface: chosen })
