@@ -1,0 +1,236 @@
+/** A shared address on hosts and networks that are not as they should be. */
+// @module-tag long
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { WebSocket } from 'ws'
+import { AddressTier } from '../../lab/harness/address-tier.ts'
+import type { Machine } from '../../lab/harness/machine-tier.ts'
+import { ask } from '../../lab/harness/tier.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
+import { apiRequest } from '../../src/api/index.ts'
+
+async function untilSaid(machine: Machine, sentence: RegExp): Promise<void> {
+  await eventually(
+    async () => JSON.stringify(await machine.agent.status()),
+    status => sentence.test(status),
+  )
+}
+
+function on(tier: AddressTier, host: number, script: string): Promise<string> {
+  return tier.machines.processes(host).exec('sh', '-ec', script)
+}
+
+/** Hides a program of /usr/sbin on one machine. @returns a function that brings it back */
+async function hide(tier: AddressTier, host: number, program: string) {
+  const real = join(tier.directory, 'sbin')
+  await on(tier, host, `mkdir ${real}; mount --bind /usr/sbin ${real}; mount -t tmpfs tmpfs /usr/sbin`)
+  await on(tier, host, `ln -s ${real}/* /usr/sbin; rm /usr/sbin/${program}`)
+  return () => on(tier, host, `ln -s ${real}/${program} /usr/sbin`)
+}
+
+function otherThan(tier: AddressTier, machine: Machine): Machine {
+  return tier.balancers.find(balancer => balancer !== machine) as Machine
+}
+
+function move(tier: AddressTier, from: Machine, to: Machine) {
+  return apiRequest(from.agent.socket, 'POST /v1/move-address', { address: tier.address, to: to.name })
+}
+
+/** Opens a WebSocket. `echo` fails if its connection has broken. */
+async function openSocket(tier: AddressTier) {
+  const socket = new WebSocket(tier.site.replace('http', 'ws'))
+  const broken = once(socket, 'close').then(() =>
+    Promise.reject(new Error('the connection has broken')),
+  )
+  broken.catch(() => undefined)
+  await once(socket, 'open')
+  const echo = async () => {
+    socket.send('hello')
+    await Promise.race([once(socket, 'message'), broken])
+  }
+  return { echo, [Symbol.dispose]: () => socket.terminate() }
+}
+
+async function setAddresses(tier: AddressTier, machine: Machine, addresses: readonly string[]) {
+  const path = join(machine.agent.directory, 'muster.yaml')
+  const config = JSON.parse(readFileSync(path, 'utf8')) as { balancer: object }
+  writeFileSync(
+    path,
+    JSON.stringify({ ...config, balancer: { ...config.balancer, address: addresses } }),
+  )
+  await tier.signal(machine.name, 'HUP', machine.host)
+}
+
+test('a balancer does not take an address that another machine has, until that machine gives it up', async () => {
+  await using tier = await AddressTier.lay({ balancers: 1 })
+  await on(tier, 11, `ip address add ${tier.address}/24 dev data`)
+  const balancer = tier.addBalancer()
+  tier.addServer()
+  await untilSaid(balancer, new RegExp(`hardware address ${tier.machines.network.mac(11)} has`))
+  expect(tier.moves).toEqual([])
+  await on(tier, 11, `ip address del ${tier.address}/24 dev data`)
+  await tier.untilSteady()
+  expect(await ask(tier.site)).toBe('web-1')
+})
+
+test("the operator's own keepalived keeps its address, and Muster names both the address and the router id", async () => {
+  await using tier = await AddressTier.lay({ balancers: 1 })
+  const file = join(tier.directory, 'own.conf')
+  const instance = `interface data\nvirtual_router_id 50\nadvert_int 1\npriority 255\nvirtual_ipaddress {\n${tier.address}\n}`
+  writeFileSync(file, `vrrp_instance own {\n${instance}\n}\n`)
+  tier.run('own', ['keepalived', '-nP', '-f', file, '-p', `${file}.1`, '-r', `${file}.2`])
+  await until(() => tier.hasAddress(1))
+  const balancer = tier.addBalancer()
+  await untilSaid(balancer, /another program on this host has/)
+  await untilSaid(balancer, /another keepalived on this host uses virtual_router_id 50/)
+  await tier.signal(balancer.name, 'TERM')
+  await balancer.agent.process.exited
+  expect(await tier.hasAddress(1)).toBe(true)
+})
+
+test('a balancer names a missing keepalived and an address outside its subnets, serves on, and needs no restart', async () => {
+  const settings = ({ address }: AddressTier) => ({ balancer: { address: [address, '192.0.2.7'] } })
+  await using tier = await AddressTier.lay({ balancers: 1, settings })
+  const install = await hide(tier, 1, 'keepalived')
+  const balancer = tier.addBalancer()
+  tier.addServer()
+  await untilSaid(balancer, /the program keepalived is missing/)
+  await untilSaid(balancer, /no interface of this host has 192.0.2.7/)
+  await tier.untilServing()
+  expect(await ask(tier.siteAt(tier.ip(1)))).toBe('web-1')
+  await install()
+  await tier.untilHolder()
+})
+
+test('without nft, a move says that it would break connections, and SIGTERM moves the address anyway', async () => {
+  await using tier = await AddressTier.lay()
+  await hide(tier, 2, 'nft')
+  const first = tier.addBalancer()
+  tier.addServer()
+  await tier.untilHolder()
+  const second = tier.addBalancer()
+  await tier.untilSteady()
+  await untilSaid(first, /would break open connections, because .*nft/)
+  await expect(move(tier, first, second)).rejects.toThrow(/nft/)
+  await tier.signal(first.name, 'TERM')
+  expect(await tier.untilHolder(tier.address, first)).toBe(second)
+})
+
+test('a new balancer behind a firewall for VRRP takes nothing, but a planned move to it breaks nothing', async () => {
+  await using tier = await AddressTier.lay()
+  const first = tier.addBalancer()
+  tier.addServer()
+  await tier.untilHolder()
+  await tier.untilServing()
+  using socket = await openSocket(tier)
+  await tier.cutVrrp([first, { ...first, host: 2 }])
+  const second = tier.addBalancer()
+  await untilSaid(first, /lb-2 gets no VRRP packets/)
+  expect(tier.moves.map(({ to }) => to)).toEqual(['lb-1'])
+  await tier.untilServing()
+  await eventually(() => move(tier, first, second), Boolean)
+  expect(await tier.untilHolder(tier.address, first)).toBe(second)
+  await socket.echo()
+  await tier.cutPower(second)
+  expect(await tier.untilHolder()).toBe(first)
+})
+
+test('a member that calls itself a balancer, but lacks the balancer key, is no peer', async () => {
+  const otherKey = { cluster: { balancer_key: Buffer.alloc(32, 7).toString('base64') } }
+  await using tier = await AddressTier.lay({ settings: (_, name) => (name === 'lb-2' ? otherKey : {}) })
+  const first = tier.addBalancer()
+  await tier.untilHolder()
+  tier.addBalancer()
+  await untilSaid(first, /balancer lb-2 does not answer this one/)
+  expect(readFileSync(join(first.agent.directory, 'r/vip/keepalived.conf'), 'utf8')).not.toContain(
+    tier.ip(2),
+  )
+  expect(tier.moves.map(({ to }) => to)).toEqual(['lb-1'])
+})
+
+test('a frozen keepalived is replaced, and a dead HAProxy gives up the address even without an agent', async () => {
+  await using tier = await AddressTier.start()
+  const first = await tier.untilSteady()
+  await tier.kill(first, 'keepalived', 'STOP')
+  await untilSaid(first, /keepalived has failed on this balancer.*frozen/)
+  const holder = await tier.untilSteady()
+  await tier.kill(holder, 'agent')
+  await tier.kill(holder, 'haproxy')
+  await tier.untilHolder(tier.address, holder)
+})
+
+test('connections survive moves over three balancers, new agents, a flushed firewall and SYN cookies', async () => {
+  await using tier = await AddressTier.start({ balancers: 3 })
+  const first = await tier.untilSteady()
+  const [second, third] = tier.balancers.filter(balancer => balancer !== first) as [Machine, Machine]
+  using oldest = await openSocket(tier)
+  await move(tier, first, second)
+  using middle = await openSocket(tier)
+  await on(tier, third.host, 'echo 2 > /proc/sys/net/ipv4/tcp_syncookies')
+  await tier.untilSteady()
+  await move(tier, second, third)
+  await Promise.all([oldest.echo(), middle.echo(), ask(tier.site)])
+
+  const movesBefore = tier.moves.length
+  for (const balancer of [third, second, first]) {
+    await tier.kill(balancer, 'agent')
+    await balancer.agent.process.exited
+    balancer.agent = tier.startAgain(balancer.name, balancer.host)
+    await tier.untilSteady()
+    await Promise.all([oldest.echo(), middle.echo()])
+  }
+  expect(tier.moves).toHaveLength(movesBefore)
+  await on(tier, third.host, 'nft flush ruleset')
+  await until(async () => (await on(tier, third.host, 'nft list tables')) !== '')
+  await oldest.echo()
+
+  middle[Symbol.dispose]()
+  await tier.shutDown(second)
+  await oldest.echo()
+  await move(tier, third, first)
+  await oldest.echo()
+  await until(async () => (await on(tier, third.host, 'nft list tables')) === '')
+})
+
+test('a backup whose cable was cut takes nothing from the holder when it returns', async () => {
+  await using tier = await AddressTier.start()
+  const holder = await tier.untilSteady()
+  const backup = otherThan(tier, holder)
+  using socket = await openSocket(tier)
+  await on(tier, backup.host, 'tc qdisc add dev data root pfifo limit 0')
+  await tier.machines.network.deafen(backup.host, ['data'])
+  await until(() => tier.hasAddress(backup.host))
+  await tier.machines.network.undeafen(backup.host, ['data'])
+  await on(tier, backup.host, 'tc qdisc del dev data root')
+  expect(await tier.untilSteady()).toBe(holder)
+  await socket.echo()
+})
+
+test('two addresses go to two balancers, again after a reboot, and one can be removed without a restart', async () => {
+  await using tier = await AddressTier.start({ families: [4, 4] })
+  const [kept, removed] = tier.addresses as [string, string]
+  const untilBothWork = () =>
+    until(async () => (await tier.untilHolder(kept)) !== (await tier.untilHolder(removed)))
+  await untilBothWork()
+  const holder = await tier.untilHolder(removed)
+  await tier.shutDown(holder)
+  await tier.boot(holder)
+  await untilBothWork()
+  await tier.untilSteady()
+
+  const leaving = await tier.untilHolder(removed)
+  const client = connect(tier.ports.site, removed)
+  await once(client, 'connect')
+  await setAddresses(tier, leaving, [kept])
+  const last = await tier.untilHolder(removed, leaving)
+  client.write('GET / HTTP/1.0\r\n\r\n')
+  expect(String((await once(client, 'data'))[0])).toMatch(/^HTTP\/1.\d 200/)
+  client.destroy()
+  await setAddresses(tier, last, [kept])
+  for (const { host } of tier.balancers)
+    await until(async () => !(await on(tier, host, 'ip address')).includes(` ${removed}/`))
+  expect(await ask(tier.site)).toBe('web-1')
+})
