@@ -13,6 +13,8 @@ const HOST = 200
 const PORTS = { proxy: 14_443, pebble: 14_000, management: 15_000, dns: 53, records: 8055 }
 
 interface AuthorityOptions {
+  /** An address of the test's own process. Default: a loopback address of the tier. */
+  readonly ip?: string
   /** The lifetime of certificates. Default: 90 days. */
   readonly lifetimeS?: number
   /** Checks no challenges. */
@@ -37,18 +39,23 @@ export class TestAuthority implements AsyncDisposable {
   readonly #ip: string
   #proxy: Server | undefined
 
-  private constructor(tier: Tier) {
+  private constructor(tier: Tier, ip = tier.ip(HOST)) {
     this.#tier = tier
-    this.#ip = tier.ip(HOST)
+    this.#ip = ip
     this.settings = { directory: `https://${this.#ip}:${PORTS.proxy}/dir`, ca: this.#path('tls.crt') }
     this.recordsUrl = `http://${this.#ip}:${PORTS.records}`
   }
 
   /** Its processes end with the tier. */
   static async start(tier: Tier, options: AuthorityOptions = {}): Promise<TestAuthority> {
-    const authority = new TestAuthority(tier)
+    const authority = new TestAuthority(tier, options.ip)
     await authority.#start(options)
     return authority
+  }
+
+  /** The command that makes a mount namespace ask this authority's DNS server. */
+  get useDns(): [string, ...string[]] {
+    return ['mount', '--bind', this.#path('resolv.conf'), '/etc/resolv.conf']
   }
 
   get orders(): number {
@@ -62,9 +69,9 @@ export class TestAuthority implements AsyncDisposable {
     return await text(response as IncomingMessage)
   }
 
-  /** Gives a name the addresses of these hosts of the tier. */
-  async point(name: string, hosts: readonly number[]): Promise<void> {
-    const addresses = hosts.map(host => this.#tier.ip(host))
+  /** Gives a name the addresses of these hosts of the tier, or these addresses. */
+  async point(name: string, hosts: readonly (number | string)[]): Promise<void> {
+    const addresses = hosts.map(host => (typeof host === 'string' ? host : this.#tier.ip(host)))
     const post = (path: string, body: object) =>
       fetch(`${this.recordsUrl}/${path}`, {
         method: 'POST',
@@ -108,7 +115,7 @@ export class TestAuthority implements AsyncDisposable {
       certificate,
     )
     writeFileSync(this.#path('resolv.conf'), `nameserver ${this.#ip}\n`)
-    await tier.exec('mount', '--bind', this.#path('resolv.conf'), '/etc/resolv.conf') // only in the tier's namespace
+    await tier.exec(...this.useDns) // only in the tier's namespace
     const pebble = {
       listenAddress: at(PORTS.pebble),
       managementListenAddress: at(PORTS.management),

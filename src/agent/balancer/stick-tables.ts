@@ -30,7 +30,7 @@ interface Partner {
 
 /** The pause before the next attempt to link. It doubles while the attempts fail. */
 const RETRY_MS_MIN = 20
-const RETRY_MS_MAX = 2_000
+const RETRY_MS_MAX = 1_000
 /** After this time without a partner's entries, a warning says so, and nothing waits for them any longer. */
 const PATIENCE_MS = 10_000
 
