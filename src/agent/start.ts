@@ -79,8 +79,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const providers = await startProviders(node, [docker])
   const balancer = await startBalancer(node, { dashboard, providers })
   const { balancing } = balancer
-  await shareStickTables(node, balancing)
-  const addresses = await shareAddresses(node, balancing)
+  const stickTables = await shareStickTables(node, balancing)
+  const addresses = await shareAddresses(node, balancing, stickTables)
   await callFailoverHook(node, { balancing, addresses })
   announceServices(node)
   announceContainers(node, containers)

@@ -40,6 +40,8 @@ export interface View {
   readonly isStarting: boolean
   /** The balancer stops in a moment, with or without a good successor. */
   readonly isUrgent: boolean
+  /** The balancers whose stick tables are still on their way to this one. */
+  readonly learningFrom?: readonly string[]
   readonly isRemoved: boolean
   readonly intervalMs: number
   /** Undefined while keepalived does not run this address's instance. `isArmed`: the instance has the address. */
@@ -84,9 +86,19 @@ export const memory = z.object({
 })
 export type Memory = z.output<typeof memory>
 
+/** An offer to this balancer. It was seen first at `sinceMs`, and last at `seenAtMs`. */
+interface Taking {
+  readonly from: string
+  readonly offer: Offer
+  readonly sinceMs: number
+  readonly seenAtMs: number
+}
+
 const NEW: Memory = { isVerified: false, isListening: true, term: 0, isDraining: false }
 /** The time for the steps 2 and 3, besides VRRP's own. */
 const OFFER_MS = 5_000
+/** A move waits this long for the holder's stick tables. An offer that ends could break all connections. */
+const LEARNING_MS_MAX = 3_000
 /** A balancer that has not taken an offer gets no automatic one for this time. */
 const OFFER_PAUSE_MS = 10_000
 /** The holder's report can say that it has given up before the new holder has seen the address. */
@@ -115,7 +127,7 @@ export class Election {
   #offer: (Offer & { readonly untilMs: number }) | undefined
   /** Maps the balancers that have not taken an offer to the end of their pause. */
   readonly #pausedUntilMs = new Map<string, number>()
-  #taking: { readonly from: string; readonly offer: Offer; readonly seenAtMs: number } | undefined
+  #taking: Taking | undefined
   #priority = FAULT
   #role: Role = 'fault'
   #isDeaf = false
@@ -278,8 +290,9 @@ export class Election {
     const { memory } = this
     const { self, others, vrrp } = view
     const holder = others.find(({ isFresh, role }) => isFresh && role === 'holder')
+    const sinceMs = this.#taking?.sinceMs ?? nowMs
     if (holder?.offer?.to === self.node && memory.isVerified && !view.isRemoved)
-      this.#taking = { from: holder.node, offer: holder.offer, seenAtMs: nowMs }
+      this.#taking = { from: holder.node, offer: holder.offer, sinceMs, seenAtMs: nowMs }
     if (nowMs - (this.#taking?.seenAtMs ?? nowMs) > TAKING_LINGER_MS) this.#taking = undefined
     this.#followDrain(view, holder, nowMs)
     // Without packets, keepalived would have become the master by now.
@@ -307,9 +320,11 @@ export class Election {
   }
 
   /** True when step 2 is done. */
-  #mayTake({ forwarding }: View): boolean {
+  #mayTake({ forwarding, learningFrom = [] }: View): boolean {
     const taking = this.#taking
     if (taking === undefined || forwarding?.to !== taking.from) return false
+    if (learningFrom.includes(taking.from) && taking.seenAtMs - taking.sinceMs < LEARNING_MS_MAX)
+      return false
     return forwarding.works || taking.offer.isForced
   }
 

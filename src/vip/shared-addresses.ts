@@ -35,6 +35,8 @@ export interface SharingDeps
   readonly ring: BalancerRing & { isJoining(): boolean }
   readonly settings: () => AddressSettings
   readonly health: () => Health
+  /** Returns the balancers whose stick tables are still on their way to this one. */
+  readonly learningFrom: () => readonly string[]
   /** Says why a service does not run. */
   readonly explain: (status: ServiceStatus) => string | undefined
 }
@@ -292,6 +294,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       self: this.#self,
       isStarting: this.#isStarting,
       isUrgent: this.#isUrgent,
+      learningFrom: this.#deps.learningFrom(),
       intervalMs: failover.interval,
       canWork: this.#host.problems.length === 0 && this.#state === 'running',
       hasHook,

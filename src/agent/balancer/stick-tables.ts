@@ -59,10 +59,11 @@ export class StickTables {
     }
   }
 
-  /** True while this balancer gets the entries of another one, as after a start. At most for 10 s. */
-  isLearningFrom(name: string): boolean {
-    const partner = this.#partners.get(name)
-    return partner?.behindSinceMs !== undefined && !this.#isOverdue(partner)
+  /** Returns the balancers whose entries this one still waits for, as after a start. It waits at most 10 s. */
+  learningFrom(): string[] {
+    return [...this.#partners]
+      .filter(([, partner]) => partner.behindSinceMs !== undefined && !this.#isOverdue(partner))
+      .map(([name]) => name)
   }
 
   warnings(): Warning[] {

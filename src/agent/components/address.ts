@@ -5,6 +5,7 @@ import { toSentence } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { Health, SharedAddresses, Sharing } from '../../vip/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
+import type { StickTables } from '../balancer/stick-tables.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -14,6 +15,7 @@ import type { NodeContext } from './context.ts'
 export async function shareAddresses(
   node: NodeContext,
   balancing: Balancing | undefined,
+  stickTables: StickTables | undefined,
 ): Promise<SharedAddresses | undefined> {
   if (balancing === undefined) return undefined
   const { config, clock, serf, supervisor, scope, components } = node
@@ -37,6 +39,7 @@ export async function shareAddresses(
       ring: { balancers: () => balancerStatesOf(serf), ask: node.peers.followAddresses, isJoining },
       settings: () => balancing.settings(),
       health: () => healthOf(node, balancing, isJoining()),
+      learningFrom: () => stickTables?.learningFrom() ?? [],
       explain: ({ reason }) => reason && toSentence(reason),
       endKeepAlive: () => endKeepAlive(balancing, node),
       requestAges: () => haproxy.requestAges(sockets, clock).catch(() => new Map()),

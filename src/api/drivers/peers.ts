@@ -136,7 +136,10 @@ export function openPeerStream(
   return new Promise((resolve, reject) => {
     const outgoing = request({ ...clientOptions(address, balancerKey), path, headers: UPGRADE, signal })
     outgoing.on('upgrade', (_response, stream, firstBytes) => {
-      stream.setTimeout(0).on('error', () => stream.destroy())
+      stream
+        .setTimeout(0)
+        .setNoDelay()
+        .on('error', () => stream.destroy())
       stream.unshift(firstBytes)
       resolve(stream)
     })

@@ -3,9 +3,9 @@
  * its source). Each agent greets its own HAProxy as one of the links in `file/peers.ts`. After the greeting
  * the protocol is the same in both directions, so the agents only pass the messages on.
  */
-import { connect } from 'node:net'
+import { connect, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import type { Clock, Timer } from '../../base/index.ts'
+import { type Clock, deferred, type Timer } from '../../base/index.ts'
 import { linkName, PEERS } from '../file/peers.ts'
 
 export interface TableLink {
@@ -31,6 +31,9 @@ const MESSAGE_BYTES_MAX = 2 ** 20
 const RESYNC_AFTER_MS = 100
 /** HAProxy sends a heartbeat after 3 s of silence. It does not miss the other's while it has entries to send. */
 const SILENCE_MS_MAX = 4_000
+/** HAProxy sends an entry for each request. With this pause, the agent wakes at most 200 times a second for them. */
+const BATCH_PAUSE_MS = 5
+const BATCH_BYTES_MAX = 2 ** 18
 
 /** @param remote a stream to the other agent, which calls this function, too. The link owns it */
 export function linkTables(
@@ -38,9 +41,25 @@ export function linkTables(
   { socketPath, number }: { readonly socketPath: string; readonly number: number },
   clock: Clock,
 ): TableLink {
-  const local = connect(socketPath)
+  const [learned, ended] = [deferred<void>(), deferred<void>()]
   let resync: Timer | undefined
+  let greeting = ''
   let isHeard = false
+  const begin = () => {
+    passMessages(remote, local, type => {
+      if (type === RESYNC_REQUEST) resync?.cancel()
+      if (type === RESYNC_FINISHED || type === RESYNC_PARTIAL) learned.resolve()
+    })
+    remote.on('data', () => (isHeard = true))
+    resync = clock.after(RESYNC_AFTER_MS, () => local.write(Uint8Array.of(CONTROL, RESYNC_REQUEST)))
+  }
+  const local = connectInBatches(socketPath, clock, (bytes, done) => {
+    const missing = GREETED.length - greeting.length
+    greeting += bytes.toString('latin1', 0, missing)
+    if (!GREETED.startsWith(greeting)) return close()
+    if (missing > 0 && greeting === GREETED) begin()
+    remote.write(bytes.subarray(missing), done)
+  })
   const checkSilence = () => {
     if (!isHeard) return close()
     isHeard = false
@@ -52,27 +71,26 @@ export function linkTables(
     silence.cancel()
     local.destroy()
     remote.destroy()
+    ended.resolve()
   }
   for (const stream of [local, remote]) stream.on('error', close).on('end', close).on('close', close)
-  const ended = new Promise<void>(resolve => local.once('close', () => resolve()))
-  const learned = new Promise<void>(resolve => {
-    const begin = () => {
-      const status: Buffer | null = local.read(GREETED.length)
-      if (status === null) return
-      local.off('readable', begin)
-      if (status.toString() !== GREETED) return close()
-      local.pipe(remote)
-      passMessages(remote, local, type => {
-        if (type === RESYNC_REQUEST) resync?.cancel()
-        if (type === RESYNC_FINISHED || type === RESYNC_PARTIAL) resolve()
-      })
-      remote.on('data', () => (isHeard = true))
-      resync = clock.after(RESYNC_AFTER_MS, () => local.write(Uint8Array.of(CONTROL, RESYNC_REQUEST)))
-    }
-    local.on('readable', begin)
-  })
   local.write(`HAProxyS 2.1\n${PEERS}\n${linkName(number)} 0 1\n`)
-  return { learned, ended, close }
+  return { learned: learned.promise, ended: ended.promise, close }
+}
+
+/** Reads again only when `onBytes` has called `done`, and a pause has passed. A paused stream would go on reading. */
+function connectInBatches(
+  path: string,
+  clock: Clock,
+  onBytes: (bytes: Buffer, done: () => void) => void,
+): Socket {
+  const buffer = Buffer.alloc(BATCH_BYTES_MAX)
+  const callback = (length: number) => {
+    onBytes(buffer.subarray(0, length), () => clock.after(BATCH_PAUSE_MS, () => socket.resume()))
+    return false
+  }
+  const socket = connect({ path, onread: { buffer, callback } })
+  return socket
 }
 
 /** Writes only whole messages, so that the agent can put one of its own between them. */

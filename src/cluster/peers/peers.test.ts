@@ -1,0 +1,27 @@
+import { text } from 'node:stream/consumers'
+import { expect, test } from 'vitest'
+import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/index.ts'
+import { type BalancerStreams, startPeers } from './peers.ts'
+
+test('a member cannot pass the stream that a balancer opens to it on to another balancer', async () => {
+  await using scope = new Scope()
+  const [ip, port] = ['127.0.0.1', freePort(systemRandom)]
+  // Whatever connects to the impostor arrives at the balancer.
+  const members = ['lb-1', 'impostor'].map(name => ({ name, ip, port: 1, status: 'alive' }))
+  const serf = { members: () => members, local: () => members[0] }
+  const config = {
+    cluster: { bind: { ip, port: 1 }, balancer_key: Buffer.alloc(32, 2) },
+    api: { peer_port: port },
+  }
+  const deps = { clock: systemClock, log: silentLog, ring: { keys: [Buffer.alloc(32, 1)] } }
+  const peers = await startPeers(
+    config as never,
+    { ...deps, serf: serf as never, backend: () => undefined },
+    scope,
+  )
+  const streams = peers.balancerStreams as BalancerStreams
+  streams.accept = from => stream => stream.end(from)
+  const { signal } = new AbortController()
+  expect(await text(await streams.open('lb-1', signal))).toBe('lb-1')
+  await expect(streams.open('impostor', signal)).rejects.toThrow('refuses the stream')
+})
