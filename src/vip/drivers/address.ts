@@ -1,12 +1,12 @@
 /** One shared address on this host. Looks at the kernel, lets `Election` decide, and carries that out. */
-import { type Clock, type Log, messageOf } from '../base/index.ts'
-import type { Keepalived } from './drivers/keepalived.ts'
-import * as network from './drivers/network.ts'
-import { Election, type Memory, type View, type Wanted } from './election.ts'
-import type { Instance } from './files.ts'
-import { type HostAddress, isIpv6, type Place } from './place.ts'
-import type { AddressReport } from './report.ts'
-import type { AddressProblem, Obstacle } from './status.ts'
+import { type Clock, type Log, messageOf } from '../../base/index.ts'
+import type { Keepalived } from './keepalived.ts'
+import * as network from './network.ts'
+import { Election, type Memory, type View, type Wanted } from '../election.ts'
+import type { Instance } from '../files.ts'
+import { type HostAddress, isIpv6, type Place } from '../place.ts'
+import type { AddressReport } from '../report.ts'
+import type { AddressProblem, Obstacle } from '../status.ts'
 
 export interface AddressDeps {
   readonly clock: Clock

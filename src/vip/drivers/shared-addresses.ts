@@ -1,18 +1,18 @@
 /** The loop for all addresses of this balancer. Each event and a timer ask for a pass. */
 import { join } from 'node:path'
 import * as z from 'zod'
-import { bootId, type Deps, Listeners, messageOf, type Timer } from '../base/index.ts'
-import type { ServiceStatus } from '../supervisor/index.ts'
+import { bootId, type Deps, Listeners, messageOf, type Timer } from '../../base/index.ts'
+import type { ServiceStatus } from '../../supervisor/index.ts'
 import { type AddressDeps, SharedAddress } from './address.ts'
-import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './drivers/keepalived.ts'
-import { hasNetworkRights, hasProgram, hostAddresses, resetConnections } from './drivers/network.ts'
-import { readJson, writeNow } from './drivers/state-file.ts'
-import { memory } from './election.ts'
-import { balancingOfferOf, targetOf } from './offers.ts'
-import { type BalancerRing, OtherBalancers, REPORT_WAIT_MS } from './other-balancers.ts'
-import { type HostAddress, isIpv6, placeOf, routerIdsOf } from './place.ts'
-import { type AddressReport, isCandidate, type Report, report, type Standing } from './report.ts'
-import type { AddressSettings } from './schema.ts'
+import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './keepalived.ts'
+import { hasNetworkRights, hasProgram, hostAddresses, resetConnections } from './network.ts'
+import { readJson, writeNow } from './state-file.ts'
+import { memory } from '../election.ts'
+import { balancingOfferOf, targetOf } from '../offers.ts'
+import { type BalancerRing, OtherBalancers, REPORT_WAIT_MS } from '../other-balancers.ts'
+import { type HostAddress, isIpv6, placeOf, routerIdsOf } from '../place.ts'
+import { type AddressReport, isCandidate, type Report, report, type Standing } from '../report.ts'
+import type { AddressSettings } from '../schema.ts'
 import {
   type AddressProblem,
   type AddressStatus,
@@ -22,8 +22,8 @@ import {
   type MoveRequest,
   type Participant,
   type SharedAddresses,
-} from './status.ts'
-import { type Health, UsefulnessMeter } from './usefulness.ts'
+} from '../status.ts'
+import { type Health, UsefulnessMeter } from '../usefulness.ts'
 
 export interface SharingDeps
   extends Omit<Deps, 'random'>,
