@@ -44,8 +44,9 @@ for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; d
   echo $$ >"$hierarchy/$BOOT_GROUP/cgroup.procs"
 done
 ip link set lo up
-# As on a machine, `sysctl` can change the settings of the network.
-SYSTEMD_NSPAWN_API_VFS_WRITABLE=network systemd-nspawn --quiet --directory="$BOOT_DISK/root" --boot --register=no --keep-unit --bind-ro="$files:/mnt" \
+# As on a machine, `ip` and `sysctl` can change the settings of the network.
+SYSTEMD_NSPAWN_API_VFS_WRITABLE=network systemd-nspawn --quiet --directory="$BOOT_DISK/root" --boot --register=no --keep-unit \
+  --capability=CAP_NET_ADMIN --bind-ro="$files:/mnt" \
   </dev/null >"$BOOT_DISK/console" 2>&1 &
 nspawn=$!
 
