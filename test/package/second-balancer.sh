@@ -82,7 +82,7 @@ wait_until 'the shared address does NOT answer' answers
 type_on lb-2 "$join_as_balancer"
 grep -q "with the shared address $shared" "$SITE_FILES/output" || fail 'the settings were NOT copied'
 wait_until 'lb-2 does NOT become the backup' is_backup lb-2
-type_on lb-2 'muster status; muster doctor; ps -o cls,rtprio,args -C keepalived'
+type_on lb-2 'muster status; muster doctor; ps -o nice,args -C keepalived'
 holds lb-1 && ! holds lb-2 || fail 'the new balancer has TAKEN the address'
 
 start_download
