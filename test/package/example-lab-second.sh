@@ -10,7 +10,9 @@ say() { printf '%s\n' "muster: the lab with two balancers: $*" >&2; }
 
 fail() {
   say "$*"
-  for name in ha ha2 weak; do docker logs --tail 40 $name >&2 || :; done
+  for name in ha ha2 weak; do
+    docker logs --tail 30 $name && docker exec $name sh -c 'muster status; muster logs keepalived -n 30' || :
+  done >&2
   exit 1
 }
 
