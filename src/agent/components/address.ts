@@ -35,7 +35,7 @@ export async function shareAddresses(
       supervisor,
       node: serf.local(),
       directory: join(config.run_dir, 'vip'),
-      haproxySocket: sockets.admin,
+      haproxySocket: sockets.master, // a template may lack the other one
       ring: { balancers: () => balancerStatesOf(serf), ask: node.peers.followAddresses, isJoining },
       settings: () => balancing.settings(),
       health: () => healthOf(node, balancing, isJoining()),

@@ -24,7 +24,7 @@ export const OWNER = 'vip'
 export interface KeepalivedDeps {
   readonly clock: Clock
   readonly supervisor: Supervisor
-  /** The admin socket of this node's HAProxy. */
+  /** The master socket of this node's HAProxy. */
   readonly haproxySocket: string
 }
 
