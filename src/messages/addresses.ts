@@ -28,8 +28,8 @@ export const ADDRESS_SENTENCES: Sentences<AddressMessage, 'code'> = {
     say`${ifKnown`${ip} has moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, to, cause })}`}`,
   'vip-two-holders': ({ ip, holders, agoMs }) =>
     agoMs === 0
-      ? say`${holders} hold ${ip} at the same time, so connections can break. Allow ${FIREWALL} between the balancers. ${arping(ip)} shows each machine that answers`
-      : say`${holders} held ${ip} at the same time until ${age(agoMs)} ago, so connections may have broken. It has one holder again. A balancer was frozen, or the network between them was cut`,
+      ? say`${holders} hold ${ip} at the same time, so connections can break. Check the network between the balancers: it must pass ${FIREWALL}. ${arping(ip)} shows each machine that answers`
+      : say`${holders} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. That is over. Usual causes are a frozen balancer, and a cut between them`,
   'vip-no-holder': ({ ip }) =>
     say`no balancer holds ${ip}, so visitors cannot reach the site there. Run muster doctor on each balancer. ${arping(ip)} shows whether a machine answers`,
   'vip-vrrp-blocked': ({ ip, balancer, holder }) =>
@@ -49,7 +49,7 @@ export const ADDRESS_SENTENCES: Sentences<AddressMessage, 'code'> = {
   'vip-move-breaks': ({ balancer, obstacle }) =>
     say`the address can move, but a planned move would break open connections, because ${obstacleText(balancer, obstacle)}`,
   'vip-balancer-silent': ({ balancer, detail }) =>
-    say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they share no address. Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
+    say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot plan a move, and may both hold an address. Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
 
   'move-not-holder': ({ ip, holders }) =>
     say`this balancer does not hold ${ip}${ifKnown`; it is on ${holders}`}`,

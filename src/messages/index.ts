@@ -6,6 +6,7 @@
  */
 export { addressBalancerText, addressSummary, addressUseText, connectionsText } from './addresses.ts'
 export {
+  type AddressMessage,
   type AddressWarning,
   type BalancerProblem,
   type CertificateMessage,

@@ -1,5 +1,5 @@
 // @module-tag long
-/** An operator moves a shared address, and drains and stops its holder, while a WebSocket is open. */
+/** The commands of an operator for a shared address, on real balancers. */
 import { once } from 'node:events'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
@@ -81,4 +81,24 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   await beforeLeave.echoAndClose()
   expect(await leave.exited).toBe(0)
   expect(await tier.untilHolder(address, first)).toBe(second)
+})
+
+test('status names both holders while the balancers are cut off from each other, and afterwards', async () => {
+  await using tier = await AddressTier.start()
+  const web = tier.servers[0] as Machine
+  const untilStatus = (machine: Machine, pattern: RegExp) =>
+    eventually(
+      () => tier.askOn(machine, 'status').catch(String),
+      status => pattern.test(status),
+    )
+  await tier.untilServing()
+  await untilStatus(web, /backup +ready/)
+  await tier.cutBalancers()
+  for (const machine of [...tier.balancers, web])
+    await untilStatus(machine, /^\S+ has more than one holder.*\(harm: users\)\n.*lb-1 and lb-2 hold/)
+  expect(await tier.arping()).toEqual(['lb-1', 'lb-2'])
+  await tier.heal()
+  const holder = await tier.untilHolder()
+  await untilStatus(holder, /warning: lb-1 and lb-2 held/)
+  expect(await tier.askOn(holder, 'history', tier.address)).toContain('lb-1 and lb-2 hold')
 })

@@ -1,10 +1,11 @@
 import { join } from 'node:path'
 import { componentLog, MusterError, messageOf } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/index.ts'
-import { toSentence } from '../../messages/index.ts'
+import { type AddressMessage, toSentence } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { Health, SharedAddresses, Sharing } from '../../vip/index.ts'
+import type { AddressProblem, Health, SharedAddresses, Sharing } from '../../vip/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
+import { AddressesWithRivals } from '../balancer/rival-holders.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import type { NodeContext } from './context.ts'
 
@@ -48,7 +49,9 @@ export async function shareAddresses(
   scope.defer(balancing.onSettings(sharing.wake))
   scope.defer(balancing.drains.onChange(sharing.wake))
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && sharing.wake()))
-  logChanges(sharing, node)
+  const shown = scope.use(new AddressesWithRivals(sharing, node))
+  scope.defer(sharing.onPass(() => shown.tellSilentBalancers()))
+  logChanges(sharing, shown, node)
   components.add({
     api: { 'GET /v1/address-report': ({ since }) => sharing.report(since) },
     prepareToLeave: patience => sharing.handOver(patience),
@@ -58,7 +61,7 @@ export async function shareAddresses(
     },
     stop: how => (how === 'stop' ? sharing.stop() : undefined),
   })
-  return sharing
+  return shown
 }
 
 const CONNECTIONS_BREAK =
@@ -111,18 +114,37 @@ async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Prom
   }
 }
 
-/** Logs each move, and each problem when it begins. */
-function logChanges(sharing: Sharing, { log: agentLog, scope }: NodeContext): void {
+/** Logs each move, and each problem when it begins. The journal gets all that changes the holders. */
+function logChanges(
+  sharing: Sharing,
+  shown: SharedAddresses,
+  { log: agentLog, journal, scope }: NodeContext,
+): void {
   const log = componentLog(agentLog, 'address')
+  const record = (why: AddressMessage & { readonly ip: string }) =>
+    journal.append({ kind: 'address', address: why.ip, what: toSentence(why), why })
   let logged = new Set<string>()
-  scope.defer(sharing.onMove(move => log.info({}, toSentence({ code: 'vip-moved', ...move }))))
+  scope.defer(
+    sharing.onMove(move => {
+      const moved = { code: 'vip-moved', ...move } as const
+      log.info({}, toSentence(moved))
+      record(moved)
+    }),
+  )
   scope.defer(
     sharing.onPass(() => {
-      const problems = new Map(
-        sharing.problems().map(problem => [JSON.stringify({ ...problem, agoMs: 0 }), problem]),
-      )
-      for (const [key, problem] of problems) if (!logged.has(key)) log.warn({}, toSentence(problem))
+      const problems = new Map(shown.problems().map(problem => [keyOf(problem), problem]))
+      for (const [key, problem] of problems) {
+        if (logged.has(key)) continue
+        log.warn({}, toSentence(problem))
+        if (problem.code === 'vip-two-holders' || problem.code === 'vip-no-holder') record(problem)
+      }
       logged = new Set(problems.keys())
     }),
   )
+}
+
+/** The end of two holders is news. The time since then is not. */
+function keyOf(problem: AddressProblem): string {
+  return JSON.stringify('agoMs' in problem ? { ...problem, agoMs: Math.sign(problem.agoMs) } : problem)
 }

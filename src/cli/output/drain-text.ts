@@ -51,12 +51,13 @@ export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silen
   const rows = drains.map(drain => {
     const isSuspended = drain.heldBack !== undefined
     const suspension = isSuspended ? 'in traffic: its pool has no other live server' : ''
-    const progress =
-      drain.replicas === undefined ? addressProgress(drain).join('; ') : progressText(drain)
+    const progress = drain.replicas !== undefined || drain.addresses?.held ? progressText(drain) : ''
     const reason = [drain.reason, suspension, progress].filter(Boolean).join('; ')
     const since = drain.since.slice(0, 19).replace('T', ' ')
-    const oldest = drain.oldestMs === undefined ? '-' : formatAge(drain.oldestMs)
-    return [drain.server, drain.pool ?? 'all', drain.by, since, String(drain.sessions), oldest, reason]
+    const ages = [drain.oldestMs, drain.addresses?.oldestMs].filter(ageMs => ageMs !== undefined)
+    const oldest = ages.length === 0 ? '-' : formatAge(Math.max(...ages))
+    const left = drain.sessions + (drain.addresses?.connections ?? 0)
+    return [drain.server, drain.pool ?? 'all', drain.by, since, String(left), oldest, reason]
   })
   const header = ['SERVER', 'POOL', 'BY', 'SINCE (UTC)', 'LEFT', 'OLDEST', 'REASON']
   const table = rows.length === 0 ? 'nothing is drained' : formatTable([header, ...rows])

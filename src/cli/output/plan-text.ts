@@ -63,6 +63,7 @@ function planText(plan: PlanReport): string {
   if (warning !== undefined) parts.push(`warning: ${printable(warning)}`)
   if (reasons.length > 0) parts.push(reasons.map(reason => `  because ${printable(reason)}`).join('\n'))
   if (settings.length > 0) parts.push(`settings\n${indent(formatTable(settings.map(settingRow)))}`)
+  if (refusal === undefined) parts.push(...addressTexts(settings))
   if (commands.length > 0)
     parts.push(`commands for HAProxy's socket, in order\n${indent(commands.map(printable).join('\n'))}`)
   if (services.length > 0)
@@ -76,6 +77,27 @@ function planText(plan: PlanReport): string {
 /** Without a balancer, a plan has no id. */
 export function hasBalancer({ id }: PlanReport): boolean {
   return id !== ''
+}
+
+/** HAProxy does not notice a change of the shared addresses, so the plan says what happens. */
+function addressTexts(settings: PlanReport['settings']): string[] {
+  const change = settings.find(({ path }) => path === 'balancer.address')
+  if (change === undefined && !settings.some(({ path }) => path.startsWith('balancer.failover.')))
+    return []
+  const listOf = (value: unknown) => [value ?? []].flat().map(String)
+  const [before, after] = [listOf(change?.from), listOf(change?.to)]
+  const lines = [
+    ...after
+      .filter(ip => !before.includes(ip))
+      .map(ip => `${ip}: this balancer takes it if nobody has it, and is a backup otherwise`),
+    ...before
+      .filter(ip => !after.includes(ip))
+      .map(
+        ip => `${ip}: this balancer gives it up. Visitors reach it only while another balancer has it`,
+      ),
+    'all balancers need the same balancer.address and balancer.failover',
+  ]
+  return [`shared addresses\n${indent(lines.map(printable).join('\n'))}`]
 }
 
 function restartText(settings: readonly string[]): string {

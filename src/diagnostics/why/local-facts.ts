@@ -41,7 +41,8 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
   const { name: node, ip } = sources.serf.local()
   const matches = ({ name, endpoint, owner, spec }: ServiceStatus) => {
     if (name === searchTerm) return true
-    if (owner === 'balancer') return false // this is HAProxy: see `BalancerFacts`
+    // HAProxy and keepalived have findings of their own.
+    if (owner === 'balancer' || owner === 'vip') return false
     if (endpoint === undefined) return [undefined, node, spec.replicaOf].includes(searchTerm)
     return matchesServer(searchTerm, { name: node, ip, ...endpoint })
   }

@@ -1,7 +1,7 @@
 /** Diagnoses of the addresses that balancers share. */
 import { addressSummary, MISSING, say } from '../../../messages/index.ts'
 import type { Case } from '../cases.ts'
-import { type Diagnosis, DOCTOR, has, shell, warningSentence } from './diagnosis.ts'
+import { type Diagnosis, DOCTOR, has, NO_ANSWER, shell, warningSentence } from './diagnosis.ts'
 
 /** The balancer works, but only at its own addresses. The name is that of the node. */
 const CANNOT_HOLD: Diagnosis = {
@@ -49,7 +49,7 @@ export const ADDRESS_DIAGNOSES = {
   'vip-balancer-silent': {
     severity: 'wrong',
     sentence: warningSentence,
-    headline: { present: ['shares no address', 'share no address'], past: 'shared no address' },
+    headline: NO_ANSWER,
   },
   'vip-move-breaks': { severity: 'wished', isWarning: true, sentence: warningSentence },
   'vip-taken': CANNOT_HOLD,
