@@ -74,8 +74,9 @@ const USEFULNESS: Readonly<Record<Usefulness, string>> = {
   down: 'its HAProxy does not run',
 }
 
-const ROLES: Readonly<Record<Role, string>> = {
-  holder: 'holds',
+const ROLES: Readonly<Record<Exclude<Role, 'holder'> | 'former holder' | 'unknown', string>> = {
+  'former holder': 'gives it up',
+  unknown: 'may be gone',
   taking: 'takes it over',
   backup: 'is a backup',
   listening: 'waits for VRRP packets of the holder',
@@ -98,14 +99,23 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
 
 /** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */
 export function addressSummary(address: Address): string {
-  const parts = address.balancers
-    .toSorted((a, b) => Number(b.role === 'holder') - Number(a.role === 'holder'))
-    .map(
-      balancer =>
-        say`${balancer.name} ${textIn(ROLES, balancer.role)}${balancer.role === 'holder' ? say` ${address.ip}` : ''} (${addressBalancerText(address, balancer)})`,
-    )
-  const start = address.holders.length === 0 ? say`no balancer holds ${address.ip}; ` : ''
+  const { ip, holders, balancers } = address
+  const isHolder = ({ name }: Balancer) => holders.includes(name)
+  const parts = [...balancers.filter(isHolder), ...balancers.filter(other => !isHolder(other))].map(
+    balancer => {
+      const role = isHolder(balancer) ? say`holds ${ip}` : textIn(ROLES, addressRole(address, balancer))
+      return say`${balancer.name} ${role} (${addressBalancerText(address, balancer)})`
+    },
+  )
+  const start = holders.length === 0 ? say`no balancer holds ${ip}; ` : ''
   return `${start}${parts.join('; ')}${parts.length === 1 ? '; no other balancer shares it' : ''}`
+}
+
+/** Returns the role to show. A balancer without power has last said that it is the holder. */
+export function addressRole({ holders }: Address, { name, role, isSilent }: Balancer): string {
+  if (holders.includes(name)) return 'holder'
+  if (isSilent) return 'unknown'
+  return role === 'holder' ? 'former holder' : role
 }
 
 /** Says how useful a balancer is, and how far its move of an address is. */

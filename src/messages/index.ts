@@ -4,7 +4,13 @@
  *
  * To add a message: write its code and fields into `codes.ts`. The compiler then asks for its sentence in `sentences.ts`.
  */
-export { addressBalancerText, addressSummary, addressUseText, connectionsText } from './addresses.ts'
+export {
+  addressBalancerText,
+  addressRole,
+  addressSummary,
+  addressUseText,
+  connectionsText,
+} from './addresses.ts'
 export {
   type AddressMessage,
   type AddressWarning,

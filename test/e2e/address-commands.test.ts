@@ -95,7 +95,7 @@ test('status names both holders while the balancers are cut off from each other,
   await untilStatus(web, /backup +ready/)
   await tier.cutBalancers()
   for (const machine of [...tier.balancers, web])
-    await untilStatus(machine, /^\S+ has more than one holder.*\(harm: users\)\n.*lb-1 and lb-2 hold/)
+    await untilStatus(machine, /has more than one holder.*\(harm: users\)\n.*lb-1 and lb-2 hold/)
   expect(await tier.arping()).toEqual(['lb-1', 'lb-2'])
   await tier.heal()
   const holder = await tier.untilHolder()

@@ -51,7 +51,7 @@ export const ReportAddress = z
     balancers: z.array(
       z.object({
         name: text,
-        role: text.describe('As in `GET /v1/addresses`.'),
+        role: text.describe('As in `GET /v1/addresses`, or `former holder` or `unknown`.'),
         note: text.describe('For example `ready; still has 14 connections, oldest 3 m`.'),
         needsLook: boolean.describe(
           'True if it could not serve the address well, and nobody wanted that.',

@@ -76,9 +76,11 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   }
   const changed = moves.filter(move => move.from !== move.to)
   const ends = options.wait ? await waitForMoves(socket, changed, waitMs, signal) : []
-  for (const { state, text } of ends)
+  for (const { state, text, connections } of ends)
     say(
-      state === 'waiting' ? `${text}. Its connections stay open, and muster status counts them` : text,
+      state === 'waiting' && connections !== undefined
+        ? `${text}. Its connections stay open, and muster status counts them`
+        : text,
     )
   if (formatOf(options) === 'json')
     printJson({ moves: moves.map(move => ends.find(({ ip }) => ip === move.ip) ?? move) })

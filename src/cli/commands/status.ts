@@ -7,7 +7,7 @@ import {
   type Verdict,
 } from '../../api/index.ts'
 import { formatAge, messageOf } from '../../base/index.ts'
-import { addressBalancerText } from '../../messages/index.ts'
+import { addressBalancerText, addressRole } from '../../messages/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
@@ -105,7 +105,7 @@ function addressTable(addresses: readonly AddressReport[]): string {
     ...address.balancers.map(balancer => [
       address.ip,
       balancer.name,
-      balancer.role,
+      addressRole(address, balancer),
       addressBalancerText(address, balancer),
     ]),
   ])

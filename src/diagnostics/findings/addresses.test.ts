@@ -80,3 +80,14 @@ test('muster why explains a shared address, also on a host that is no balancer',
   const [first] = findingsOf({ ...facts, addresses: [{ ...ADDRESS, holders: TWO.holders }] })
   expect(first).toMatchObject({ code: 'vip-two-holders', severity: 'wrong' })
 })
+
+test('a holder that has lost its power is not shown as a second holder', () => {
+  const balancers = [
+    { ...WELL, name: 'lb-1', role: 'holder', isSilent: true },
+    { ...WELL, name: 'lb-2', role: 'holder' },
+  ]
+  const facts = { ...FACTS, searchTerm: ip, members: [], servers: [] }
+  expect(findingsOf({ ...facts, addresses: [{ ...ADDRESS, balancers }] }).map(sentenceOf)).toEqual([
+    `lb-2 holds ${ip} (ready); lb-1 may be gone (its agent does not answer)`,
+  ])
+})

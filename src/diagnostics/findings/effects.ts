@@ -11,7 +11,7 @@ interface EffectRow {
 
 /** The worst effect is first. */
 const ROWS = {
-  'no-holder': { harm: 'users', users: 'Users cannot reach it.' },
+  'no-holder': { harm: 'users', users: 'Users cannot connect.' },
   /** HAProxy does not answer. */
   down: { harm: 'users' },
   waiting: { harm: 'users', users: 'Users are waiting.' },

@@ -12,6 +12,7 @@ import { isBalancer } from '../../cluster/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
 import {
   addressBalancerText,
+  addressRole,
   addressUseText,
   type CertificateMessage,
   isAddressProblem,
@@ -186,7 +187,12 @@ export function sharedAddressesFor(
       const { name, role, usefulness, isSilent } = balancer
       const isWell =
         ['ready', 'drained', 'leaving'].includes(usefulness) && role !== 'fault' && !isSilent
-      return { name, role, note: addressBalancerText(address, balancer), needsLook: !isWell }
+      return {
+        name,
+        role: addressRole(address, balancer),
+        note: addressBalancerText(address, balancer),
+        needsLook: !isWell,
+      }
     })
     const notes = findings.filter(isMinorProblem).map(sentenceOf)
     return { ip, holders, moves: moves.get(ip) ?? 0, balancers, notes }

@@ -11,7 +11,7 @@ import type {
   ServerFacts,
   ServiceFacts,
 } from '../findings/facts.ts'
-import { addressBalancerText, toOneLine, toSentence } from '../../messages/index.ts'
+import { addressBalancerText, addressRole, toOneLine, toSentence } from '../../messages/index.ts'
 import { findReplicas, type Replicas } from '../../scaling/index.ts'
 import { scaleReport } from './scale.ts'
 
@@ -76,7 +76,8 @@ function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {
 function addressEvidence(node: string, address: AddressReport): WhyEvidence {
   const { ip, holders, movingTo } = address
   const balancers = address.balancers.map(
-    balancer => `${balancer.name}: ${balancer.role}, ${addressBalancerText(address, balancer)}`,
+    balancer =>
+      `${balancer.name}: ${addressRole(address, balancer)}, ${addressBalancerText(address, balancer)}`,
   )
   return block('shared address', ip, node, { holders, movingTo, balancers })
 }
