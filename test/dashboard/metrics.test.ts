@@ -8,6 +8,8 @@ import { get } from '../../lab/harness/get.ts'
 import { programPath } from '../../lab/harness/programs.ts'
 import { loadOn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
+import { metricsText } from '../../src/api/server.ts'
+import { REPORTS } from './support/reports.ts'
 
 const EXAMPLES = join(import.meta.dirname, '../../examples/prometheus')
 const example = (name: string) => readFileSync(join(EXAMPLES, name), 'utf8')
@@ -80,7 +82,7 @@ test('Prometheus has data for each panel, and each alert follows its trouble', {
     secret: string
   }
   const { query, untilData } = await startPrometheus(tier, secret)
-  const alerts = new Set<string>()
+  const alerts = new Set(['MusterAddressHolders']) // the next test has it
   const untilAlert = (name: string, state = 'pending|firing') => {
     alerts.add(name)
     return untilData(`ALERTS{alertname="${name}", alertstate=~"${state}"}`)
@@ -109,4 +111,33 @@ test('Prometheus has data for each panel, and each alert follows its trouble', {
     groups: { rules: { alert: string }[] }[]
   }
   expect(alerts).toEqual(new Set(groups.flatMap(({ rules }) => rules.map(({ alert }) => alert))))
+})
+
+test('an alert fires unless exactly one balancer holds a shared address', {
+  tags: 'long',
+}, async () => {
+  /** The series of a balancer that sees these holders. */
+  const seriesOf = (node: string, holders: string[]) => {
+    const sharedAddresses = [{ ip: '10.0.0.50', holders, moves: 0, balancers: [], notes: [] }]
+    const report = { ...REPORTS.first, node, sharedAddresses }
+    const text = metricsText({ atMs: 0, report }, { seconds: [], hour: [], totals: {} })
+    return [...text.matchAll(/^(muster_address_.*)} (\d+)$/gm)].map(([, start, value]) => ({
+      series: `${start},instance="${node}"}`,
+      values: `${value}x5`,
+    }))
+  }
+  const expr = 'count(ALERTS{alertname="MusterAddressHolders",alertstate="firing"}) or vector(0)'
+  const situation = (first: string[], second: string[], value: number) => ({
+    input_series: [...seriesOf('lb-1', first), ...seriesOf('lb-2', second)],
+    promql_expr_test: [{ expr, eval_time: '3m', exp_samples: [{ labels: '{}', value }] }],
+  })
+  const tests = [
+    situation(['lb-1'], ['lb-1'], 0),
+    situation(['lb-1'], ['lb-2'], 1),
+    situation([], [], 1),
+  ].map(situation => ({ interval: '1m', ...situation }))
+  await using tier = await Tier.open()
+  const file = join(tier.directory, 'rules-test.yml')
+  writeFileSync(file, JSON.stringify({ rule_files: [join(EXAMPLES, 'muster-alerts.yml')], tests }))
+  expect(await tier.exec(programPath('promtool'), 'test', 'rules', file)).toContain('SUCCESS')
 })

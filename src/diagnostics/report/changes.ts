@@ -61,8 +61,9 @@ export class Changes {
     }
     if (record.kind === 'scale' && record.after !== undefined)
       return { what, why, who: '', isTrouble: false }
-    if (record.kind === 'address')
-      return { what, why, who: '', isTrouble: record.why.code !== 'vip-moved' }
+    // Two holders, or none, also have a record about harm.
+    if (record.kind === 'address' && record.why.code === 'vip-moved')
+      return { what, why, who: '', isTrouble: false }
     if (record.kind === 'agent' && record.event === 'started')
       return { what: `The agent of ${record.node} started`, why, who: '', isTrouble: false }
     if (record.kind === 'member' && (record.event === 'join' || record.event === 'leave')) {
