@@ -1,5 +1,5 @@
 /** Balancers share their stick tables, also without a shared address. */
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Tier, type TierAgent } from '../../lab/harness/tier.ts'
@@ -7,7 +7,7 @@ import { eventually, until } from '../../lab/harness/wait.ts'
 import { BUILT_IN_TEMPLATES, socketPaths } from '../../src/haproxy/index.ts'
 import { openRuntimeSession } from '../../src/haproxy/drivers/runtime-socket.ts'
 import { systemClock } from '../../src/base/index.ts'
-import { type StickyPool, StickySite, strayed } from '../support/drivers/sticky-site.ts'
+import { type StickyPool, StickySite, strayed, type User } from '../support/drivers/sticky-site.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 const BALANCER_KEY = Buffer.alloc(32, 9).toString('base64')
@@ -47,6 +47,10 @@ async function untilEntries(balancer: TierAgent, count: number): Promise<void> {
       entries => entries === count,
       20,
     )
+}
+
+async function serversOf(balancer: TierAgent) {
+  return (await balancer.status()).balancer?.pools[0]?.servers ?? []
 }
 
 async function warningsOf(balancer: TierAgent): Promise<string> {
@@ -149,4 +153,28 @@ test('a balancer with another balancer key neither reads nor writes entries, and
     expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
   }
   expect(await tier.ask(first, 'doctor').catch(String)).toContain('does not share its stick tables')
+})
+
+test('the users of a server that has gone are spread, also if another balancer has made their entries', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  using site = await StickySite.start(tier.ip(9), ['header'])
+  const [first, second] = [startBalancer(tier, site, 1), startBalancer(tier, site, 2)]
+  for (const balancer of [first, second]) await site.untilReady(balancer)
+  const users = site.usersAt(ips(tier, 100, 140))
+  await strayed(users, tier.ip(1))
+  await until(async () => (await entriesOf(second, 'header')) === users.length)
+
+  // The second balancer has another server in this slot.
+  const gone = (await serversOf(first)).find(({ slot }) => slot === 'slot3')?.name ?? ''
+  const file = join(tier.directory, 'servers-2.json')
+  const [{ targets }] = JSON.parse(readFileSync(file, 'utf8')) as [{ targets: string[] }]
+  writeFileSync(file, JSON.stringify([{ targets: targets.filter(target => target !== gone) }]))
+  await until(async () => (await serversOf(second)).every(({ name }) => name !== gone))
+  const displaced: User[] = users
+    .filter(({ server }) => gone.endsWith(`:${server}`))
+    .map(({ pool, ip }) => ({ pool, ip }))
+  await strayed(displaced, tier.ip(2))
+  expect(new Set(displaced.map(({ server }) => server)).size).toBeGreaterThan(1)
 })
