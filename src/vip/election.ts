@@ -41,7 +41,7 @@ export interface View {
   /** The balancer stops in a moment, with or without a good successor. */
   readonly isUrgent: boolean
   /** The balancers whose stick tables are still on their way to this one. */
-  readonly learningFrom?: readonly string[]
+  readonly learningFrom: readonly string[]
   readonly isRemoved: boolean
   readonly intervalMs: number
   /** Undefined while keepalived does not run this address's instance. `isArmed`: the instance has the address. */
@@ -320,7 +320,7 @@ export class Election {
   }
 
   /** True when step 2 is done. */
-  #mayTake({ forwarding, learningFrom = [] }: View): boolean {
+  #mayTake({ forwarding, learningFrom }: View): boolean {
     const taking = this.#taking
     if (taking === undefined || forwarding?.to !== taking.from) return false
     if (learningFrom.includes(taking.from) && taking.seenAtMs - taking.sinceMs < LEARNING_MS_MAX)

@@ -43,6 +43,7 @@ function view(others: readonly Other[], more: Partial<View> = {}): View {
     others,
     isStarting: false,
     isUrgent: false,
+    learningFrom: [],
     isRemoved: false,
     intervalMs: 100,
     vrrp: { state: more.hasAddress ? 'MASTER' : 'BACKUP', sinceMs: 0, isArmed: true },
@@ -118,6 +119,17 @@ test('a balancer outbids the holder only after it can pass packets on', () => {
     election.decide(view([holder], { forwarding: { to: 'lb-2', works } }), 1)
   expect(after(false).priority).toBeLessThan(HOLDING)
   expect(after(true).priority).toBeGreaterThan(HOLDING)
+})
+
+test("a balancer waits for the holder's stick tables before it outbids it, but not until the offer ends", () => {
+  const holder = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'leaving', isForced: true } })
+  const election = backup()
+  const priorityAt = (nowMs: number, learningFrom: string[]) =>
+    election.decide(view([holder], { forwarding: { to: 'lb-2', works: true }, learningFrom }), nowMs).priority
+  expect(priorityAt(0, ['lb-2'])).toBeLessThan(HOLDING)
+  expect(priorityAt(1_000, ['lb-3'])).toBeGreaterThan(HOLDING)
+  expect(priorityAt(2_999, ['lb-2'])).toBeLessThan(HOLDING)
+  expect(priorityAt(3_000, ['lb-2'])).toBeGreaterThan(HOLDING)
 })
 
 test('after a power cut, no packet goes to the dead holder, and its last report is no second holder', () => {
