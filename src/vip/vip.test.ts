@@ -125,7 +125,8 @@ test("a balancer waits for the holder's stick tables before it outbids it, but n
   const holder = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'leaving', isForced: true } })
   const election = backup()
   const priorityAt = (nowMs: number, learningFrom: string[]) =>
-    election.decide(view([holder], { forwarding: { to: 'lb-2', works: true }, learningFrom }), nowMs).priority
+    election.decide(view([holder], { forwarding: { to: 'lb-2', works: true }, learningFrom }), nowMs)
+      .priority
   expect(priorityAt(0, ['lb-2'])).toBeLessThan(HOLDING)
   expect(priorityAt(1_000, ['lb-3'])).toBeGreaterThan(HOLDING)
   expect(priorityAt(2_999, ['lb-2'])).toBeLessThan(HOLDING)

@@ -172,6 +172,8 @@ test('the users of a server that has gone are spread, also if another balancer h
   const [{ targets }] = JSON.parse(readFileSync(file, 'utf8')) as [{ targets: string[] }]
   writeFileSync(file, JSON.stringify([{ targets: targets.filter(target => target !== gone) }]))
   await until(async () => (await serversOf(second)).every(({ name }) => name !== gone))
+  await tier.ask(second, 'apply', '--reload') // until then, the free slot has the address
+  await until(async () => (await entriesOf(second, 'header')) === users.length)
   const displaced: User[] = users
     .filter(({ server }) => gone.endsWith(`:${server}`))
     .map(({ pool, ip }) => ({ pool, ip }))
