@@ -75,7 +75,7 @@ export async function startPeers(
     ring && balancerKey && api.peer_port !== false
       ? {
           open: async (to, signal) => {
-            const query = new URLSearchParams({ from: serf.local().name, to })
+            const query = new URLSearchParams({ from: serf.local().name, to }).toString()
             return await openPeerStream(addressOf(to), balancerKey, `/?${query}`, signal)
           },
           accept: undefined,
