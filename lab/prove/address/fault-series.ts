@@ -123,6 +123,7 @@ async function untilOneIsTrusted(
 async function performSplit(stage: Stage, split: Split, results: Results): Promise<void> {
   const { tier } = stage
   const { name, begin, end } = SPLIT_TABLE[split]
+  using meter = new GapMeter(tier.site, ASK_EVERY_MS)
   const first = await stage.untilHolder()
   const movesBefore = tier.moves.length
   try {
@@ -136,11 +137,12 @@ async function performSplit(stage: Stage, split: Split, results: Results): Promi
     ].sort()
     await end(stage, first)
     const last = await stage.untilSteady()
+    await untilAnswering(stage, meter)
     await checkArp(stage)
     const warning = await untilNamed(stage, last, holders)
     results.splits.push({ split, holders, warning })
     printMessage(
-      `${name}: ${holders.join(' and ')} had the address; now only ${last.name}. status says: ${printable(warning)}`,
+      `${name}: ${holders.join(' and ')} had the address. Now only ${last.name} has it, and status says: ${printable(warning)}`,
     )
   } catch (cause) {
     throw new Error(`${name}: ${messageOf(cause)}`, { cause })
