@@ -28,4 +28,6 @@ services:
     environment:
       MUSTER_CLUSTER_ENCRYPT: *key
 
-  s2: *server
+  s2:
+    <<: *server
+    depends_on: [s1] # which builds its image

@@ -40,6 +40,7 @@ says() { docker exec "$1" muster doctor | grep -q "$2"; }
 
 RING_KEY=$MUSTER_CLUSTER_ENCRYPT BALANCER_KEY=$(head -c 32 /dev/urandom | base64)
 export RING_KEY BALANCER_KEY
+docker rmi lab-web >/dev/null 2>&1 || : # this file must also work as the first one
 compose up -d
 wait_until 'the shared address does NOT answer' answers $shared
 wait_until 'there is NO backup' has_backup ha
@@ -56,7 +57,7 @@ docker exec ha2 muster status >&2
 docker start ha >/dev/null
 wait_until 'ha does NOT become the backup' has_backup ha
 say 'docker stop ha2'
-node bin/muster prove --url http://$shared --kinds close,keep-alive,post -- docker stop ha2 || fail 'requests were LOST'
+node bin/muster prove --url http://$shared --kinds close,keep-alive,post --rate 10 -- docker stop ha2 || fail 'requests were LOST'
 holds ha || fail 'ha has NOT got the address'
 
 say 'a balancer without NET_ADMIN'
