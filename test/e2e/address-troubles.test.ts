@@ -234,3 +234,24 @@ test('two addresses go to two balancers, again after a reboot, and one can be re
     await until(async () => !(await on(tier, host, 'ip address')).includes(` ${removed}/`))
   expect(await ask(tier.site)).toBe('web-1')
 })
+
+test('a balancer that stops waits for a successor whose agent is silent for a moment', async () => {
+  await using tier = await AddressTier.start()
+  const holder = await tier.untilSteady()
+  const other = otherThan(tier, holder)
+  const chain =
+    'chain leaving { type filter hook output priority 0; tcp dport 7947 counter reject with tcp reset; }'
+  await on(tier, holder.host, `/usr/sbin/nft 'table inet cut { ${chain}; }'`)
+  await untilSaid(holder, /"isSilent":true/)
+  await tier.kill(holder, 'agent', 'TERM')
+  const countRefused = async () =>
+    Number(/packets (\d+)/.exec(await on(tier, holder.host, '/usr/sbin/nft list table inet cut'))?.[1])
+  const before = await countRefused()
+  await until(async () => (await countRefused()) >= before + 10, 'the holder keeps asking')
+  await tier.heal()
+  const moved = await eventually(
+    () => other.agent.process.output.match(`from ${holder.name} to ${other.name}, because .*`)?.[0],
+    line => line !== undefined,
+  )
+  expect(moved).toContain(`because ${holder.name} stops`)
+})

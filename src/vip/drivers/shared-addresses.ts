@@ -221,7 +221,8 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   async handOver(patience: AbortSignal): Promise<void> {
     this.#leavingSinceMs ??= this.#deps.clock.nowMs()
     this.wake()
-    const isDone = () => [...this.#addresses.values()].every(address => !this.#canHandOver(address))
+    const isDone = () =>
+      [...this.#addresses.values()].every(address => !this.#canHandOver(address, 'isPresent'))
     await this.#waitUntil(isDone, SUCCESSOR_MS.good, patience)
     this.#isUrgent = true
     this.wake()
@@ -347,9 +348,12 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     return address
   }
 
-  #canHandOver({ ip, election }: SharedAddress): boolean {
+  /** @param sign with `isPresent`, a balancer counts while the ring says that it lives. On a busy host, reports come late */
+  #canHandOver({ ip, election }: SharedAddress, sign: 'isFresh' | 'isPresent' = 'isFresh'): boolean {
     const others = this.#others.of(ip, this.#deps.clock.nowMs())
-    const hasSuccessor = others.some(other => isCandidate(other) && other.usefulness !== 'leaving')
+    const hasSuccessor = others.some(
+      other => isCandidate({ ...other, isFresh: other[sign] }) && other.usefulness !== 'leaving',
+    )
     return election.isHolder && (hasSuccessor || election.offer !== undefined)
   }
 
