@@ -15,8 +15,8 @@ export interface KeepalivedSettings {
   readonly directory: string
   readonly user: string
   readonly intervalMs: number
-  /** A command that fails while HAProxy does not run. */
-  readonly haproxyCheck: string
+  /** A command that fails while HAProxy does not run. Undefined: only the agent sees that. */
+  readonly haproxyCheck: string | undefined
   readonly instances: readonly Instance[]
 }
 
@@ -52,15 +52,20 @@ global_defs {
   vrrp_priority -20
   max_auto_priority -1
 }
+${scriptText(settings)}${settings.instances.map(instance => instanceText(instance, settings)).join('')}`
+}
 
+function scriptText({ haproxyCheck, user }: KeepalivedSettings): string {
+  if (haproxyCheck === undefined) return ''
+  return `
 vrrp_script haproxy {
-  script "${settings.haproxyCheck}"
-  user ${settings.user}
+  script "${haproxyCheck}"
+  user ${user}
   interval 1
   timeout 10
   fall 2
 }
-${settings.instances.map(instance => instanceText(instance, settings)).join('')}`
+`
 }
 
 /**
@@ -68,13 +73,20 @@ ${settings.instances.map(instance => instanceText(instance, settings)).join('')}
  * that an instance can listen without the real address. Without a peer, keepalived would use multicast. So
  * a single balancer sends to the shared address, which is itself.
  */
-function instanceText(instance: Instance, { directory, intervalMs }: KeepalivedSettings): string {
+function instanceText(
+  instance: Instance,
+  { directory, intervalMs, haproxyCheck }: KeepalivedSettings,
+): string {
   const { ip, routerId, peers } = instance
   const name = nameOf(ip)
   const placeholder = isIpv6(ip) ? `fe80::112:${routerId}` : `127.112.0.${routerId}`
   const address = `
   virtual_ipaddress_excluded {
     ${hostPrefixOf(ip)} dev ${instance.interface}
+  }`
+  const script = `
+  track_script {
+    haproxy
   }`
   return `
 track_file ${name} {
@@ -96,10 +108,7 @@ vrrp_instance ${name} {
   }${instance.isArmed ? address : ''}
   track_file {
     ${name}
-  }
-  track_script {
-    haproxy
-  }
+  }${haproxyCheck === undefined ? '' : script}
 }
 `
 }

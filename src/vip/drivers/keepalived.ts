@@ -1,5 +1,5 @@
 /** Runs keepalived under the supervisor. It outlives the agent, and the next agent adopts it. */
-import { constants, existsSync, openSync, readFileSync, readlinkSync, rmSync } from 'node:fs'
+import { constants, existsSync, openSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { userInfo } from 'node:os'
 import { join } from 'node:path'
@@ -55,6 +55,7 @@ export class Keepalived {
   readonly #changedAtMs = new Map<string, number>()
   readonly #instanceJson = new Map<string, string>()
   readonly #startedAtMs: number
+  readonly #haproxyCheck: string | undefined
   #fifo: Socket | undefined
   #isSupervised = false
 
@@ -68,6 +69,7 @@ export class Keepalived {
     this.memory = saved ?? { text: '', instances: {} }
     this.#deps = deps
     this.#onChange = onChange
+    this.#haproxyCheck = checkOf(deps.haproxySocket)
     this.#startedAtMs = deps.clock.nowMs()
   }
 
@@ -117,7 +119,7 @@ export class Keepalived {
       directory: this.#directory,
       user: userInfo().username,
       intervalMs,
-      haproxyCheck: `${systemProgram('grep')} -qF '${this.#deps.haproxySocket}' /proc/net/unix`,
+      haproxyCheck: this.#haproxyCheck,
       instances,
     })
     const path = this.#path('keepalived.conf')
@@ -251,6 +253,13 @@ export class Keepalived {
     instance.state = state as 'MASTER' | 'BACKUP' | 'FAULT'
     this.#changedAtMs.set(name, this.#deps.clock.nowMs())
   }
+}
+
+/** keepalived refuses a program that is not root's. In a user namespace, none of the system's is. */
+function checkOf(haproxySocket: string): string | undefined {
+  const grep = systemProgram('grep')
+  const isRoots = statSync(grep, { throwIfNoEntry: false })?.uid === 0
+  return isRoots ? `${grep} -qF '${haproxySocket}' /proc/net/unix` : undefined
 }
 
 /** Returns the configuration of a process, if it is root's keepalived in this network. */
