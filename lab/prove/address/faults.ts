@@ -13,7 +13,7 @@ export interface FaultRow {
   readonly name: string
   readonly movesMax: number
   /** Causes the fault, waits until the site answers again, and repairs what does not repair itself. */
-  perform(stage: Stage, holder: Machine, meter: GapMeter): Promise<void>
+  readonly perform: (stage: Stage, holder: Machine, meter: GapMeter) => Promise<void>
 }
 
 export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
@@ -53,8 +53,8 @@ export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
 
 export interface SplitRow {
   readonly name: string
-  begin(stage: Stage, holder: Machine): Promise<void>
-  end(stage: Stage, holder: Machine): Promise<void>
+  readonly begin: (stage: Stage, holder: Machine) => Promise<void>
+  readonly end: (stage: Stage, holder: Machine) => Promise<void>
 }
 
 export const SPLIT_TABLE: Readonly<Record<Split, SplitRow>> = {
