@@ -94,7 +94,7 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   'arp-settings':
     'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. A container needs both in its sysctls',
   bound: 'a program listens on the shared address itself. Let it listen on all addresses, such as :80',
-  hook: 'balancer.failover.hook moves the address, and such a network may not pass packets on to the old holder',
+  hook: 'balancer.failover.hook moves the address, and such a network does not let Muster pass packets on to the old holder',
 }
 
 /** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */

@@ -300,7 +300,9 @@ export class Election {
     const hearsHolder = hasSettled && vrrp.state === 'BACKUP' && !vrrp.isArmed
     if (view.isStarting || !memory.isVerified) this.#waitsSinceMs = nowMs
     const turn = others.filter(({ isFresh, node }) => isFresh && node < self.node).length
-    const isVacant = Math.min(this.holders.vacantMs(nowMs), nowMs - this.#waitsSinceMs) > TURN_MS * turn
+    const isAboutToTake = others.some(({ isFresh, role }) => isFresh && role === 'backup')
+    const waitedMs = Math.min(this.holders.vacantMs(nowMs), nowMs - this.#waitsSinceMs)
+    const isVacant = waitedMs > TURN_MS * (turn + (isAboutToTake ? 1 : 0))
     if (memory.isVerified && (hearsHolder || isVacant || this.#mayTake(view)))
       memory.isListening = false
     const isUnheard = hasSettled && vrrp.state === 'MASTER' && nowMs - vrrp.sinceMs >= 2_000

@@ -39,7 +39,7 @@ export type Role = (typeof ROLES)[number]
  * - `no-socket-destroy`: the kernel lacks INET_DIAG_DESTROY, and the balancer has held the address in the last minute.
  * - `arp-settings`: `arp_ignore=1` and `arp_announce=2` cannot be set, as in a container without `sysctls`.
  * - `bound`: a program listens on the shared address itself, instead of on all addresses.
- * - `hook`: a provider or a router moves the address. Its network may not pass packets on to the old holder.
+ * - `hook`: a provider or a router moves the address. Such a network may drop packets that are passed on, so none are.
  */
 export const OBSTACLES = [
   'no-nft',

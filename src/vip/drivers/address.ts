@@ -7,6 +7,7 @@ import type { Instance } from '../files.ts'
 import { type HostAddress, isIpv6, type Place } from '../place.ts'
 import type { AddressReport } from '../report.ts'
 import type { AddressProblem, Obstacle } from '../status.ts'
+import { FAULT } from '../priority.ts'
 
 export interface AddressDeps {
   readonly clock: Clock
@@ -62,6 +63,7 @@ export class SharedAddress {
   readonly #dueAtMs = new Map<Job, number>()
   #wanted: Wanted | undefined
   #hasAddress = false
+  #hasHook = false
   #isOnLoopback = false
   /** The answer to the last ARP probe. */
   #owner: { readonly mac: string | undefined } | undefined
@@ -76,6 +78,8 @@ export class SharedAddress {
   #staleSocketsUntilMs = 0
   #mustEndKeepAlive = false
   #mismatchSinceMs: number | undefined
+  /** The last time at which keepalived had a known reason for its state FAULT. */
+  #excusedAtMs = 0
 
   constructor(ip: string, routerId: number, saved: Memory | undefined, deps: AddressDeps) {
     this.ip = ip
@@ -91,15 +95,19 @@ export class SharedAddress {
     this.#hasAddress = own.some(address => address.interface !== 'lo')
     this.#isOnLoopback = own.some(address => address.interface === 'lo')
     const wasHolder = election.isHolder
+    // An early answer would be outdated by the time that this balancer may take the address.
+    const isUnanswered = !facts.isStarting && this.#owner !== undefined && this.#owner.mac === undefined
+    this.#hasHook = facts.hasHook
     const view: View = {
       ...facts,
       vrrp: this.#deps.keepalived.instanceOf(ip),
       hasAddress: this.#hasAddress,
-      isFree: facts.hasHook || (this.#owner !== undefined && this.#owner.mac === undefined),
+      isFree: facts.hasHook || isUnanswered,
       forwarding: this.#table === 'unknown' ? undefined : this.#table,
       counted: this.#counted,
     }
     const wanted = (this.#wanted = election.decide(view, nowMs))
+    if (wanted.priority === FAULT || !this.isPlaced) this.#excusedAtMs = nowMs
     if (wasHolder !== election.isHolder) this.#noteChangeOfHolder()
     if (facts.canWork && this.place !== undefined) this.#apply(wanted, view, this.place, nowMs)
     return wanted
@@ -127,6 +135,13 @@ export class SharedAddress {
   /** True if keepalived says one thing, and the interface has shown another for seconds. */
   isKeepalivedStuck(nowMs: number): boolean {
     return nowMs - (this.#mismatchSinceMs ?? nowMs) > MISMATCH_MS_MAX
+  }
+
+  /** True if keepalived has been in its state FAULT for seconds, although Muster knows no reason. */
+  isFaultUnexplained(nowMs: number): boolean {
+    const vrrp = this.#deps.keepalived.instanceOf(this.ip)
+    const sinceMs = Math.max(vrrp?.sinceMs ?? nowMs, this.#excusedAtMs)
+    return vrrp?.state === 'FAULT' && nowMs - sinceMs > MISMATCH_MS_MAX
   }
 
   problems(): AddressProblem[] {
@@ -168,7 +183,7 @@ export class SharedAddress {
       const { clock } = this.#deps
       if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
       else
-        this.#start('probe', PROBE_EVERY_MS, async () => {
+        this.#start('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
           this.#owner = { mac: await network.findOwner(ip, place, clock) }
         })
       return
@@ -221,7 +236,8 @@ export class SharedAddress {
 
   async #loadTable(via: Place): Promise<boolean> {
     const { clock, log } = this.#deps
-    if (this.#obstacle === 'no-nft' || this.#obstacle === 'nft-refused') return false
+    // A cloud drops packets with a visitor's address. Clients would hang, instead of getting a reset.
+    if (this.#hasHook || this.#obstacle === 'no-nft' || this.#obstacle === 'nft-refused') return false
     try {
       await network.setTable(this.ip, via)
       const isClean = await network.forgetEndedConnections(this.ip)

@@ -490,7 +490,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const isFailing = status !== undefined && status.state !== 'ready' && (status.failures ?? 0) > 1
     const recent =
       nowMs - (this.#failure?.atMs ?? -Infinity) < FAILURE_SHOWN_MS ? this.#failure : undefined
-    const detail = (isFailing ? this.#deps.explain(status) : undefined) ?? recent?.detail
+    const faulty = [...this.#addresses.values()].find(address => address.isFaultUnexplained(nowMs))
+    const fault =
+      faulty && `it stays in the state FAULT for ${faulty.ip}; it may not see HAProxy or the interface`
+    const detail = (isFailing ? this.#deps.explain(status) : undefined) ?? recent?.detail ?? fault
     return detail === undefined ? [] : [{ code: 'vip-keepalived-fails', detail }]
   }
 
