@@ -105,6 +105,8 @@ const OFFER_PAUSE_MS = 10_000
 const TAKING_LINGER_MS = 1_000
 /** The old holder can lose the address before the new holder's report says that it has it. */
 const NEW_HOLDER_MS_MAX = 3_000
+/** The time for a successor to raise its priority, besides VRRP's own. */
+const SUCCESSOR_MS = 1_000
 /** Packets that are on their way to the old holder can still open connections. */
 const DRAIN_MS_MIN = 1_000
 /** Some routers keep the old holder in their ARP cache, and bring it new connections. */
@@ -174,7 +176,7 @@ export class Election {
     const move = this.holders.look(this.#claims(view, nowMs), view.others, nowMs)
     if (this.isHolder) this.#hold(view, nowMs)
     else this.#standBy(view, nowMs)
-    this.#priority = this.#priorityOf(view)
+    this.#priority = this.#priorityOf(view, nowMs)
     this.#role = this.#roleOf(view)
     const isLossRecent = nowMs - (this.#loss?.atMs ?? -Infinity) < COUNT_MS
     return {
@@ -335,7 +337,7 @@ export class Election {
     return this.memory.rival?.isPlanned === false && !this.#isVisited
   }
 
-  #priorityOf(view: View): number {
+  #priorityOf(view: View, nowMs: number): number {
     const { self, others, vrrp } = view
     const { isVerified, isListening, rival } = this.memory
     if (!isVerified || self.usefulness === 'down') return FAULT
@@ -344,6 +346,9 @@ export class Election {
     if (!this.isHolder) {
       if (this.#mayTake(view))
         return priorityAbove(Math.max(0, ...holders.map(other => other.priority)))
+      // HAProxy can be back before the successor has raised its priority. This balancer would ignore its packets.
+      const lostMs = nowMs - (this.#loss?.atMs ?? -Infinity)
+      if (lostMs < SUCCESSOR_MS + 4 * view.intervalMs) return LISTENING + 1
       const belowHolders = holders.map(({ priority }) => Math.max(LISTENING, priority - 1))
       return Math.min(backupPriority(self, positionOf(view)), ...belowHolders)
     }
