@@ -109,6 +109,14 @@ test('the balance does not undo the move of an operator', () => {
   expect(balancingOfferOf(READY, [other(2, { isSpare: true })], countHeld)).toBeUndefined()
 })
 
+test('a balancer whose HAProxy is back at once stays below its successor for a moment', () => {
+  const election = backup()
+  const successor = other(2, { isSteady: false, priority: 65 })
+  election.decide(view([successor], { hasAddress: true }), 0)
+  expect(election.decide(view([successor]), 1_000).priority).toBeLessThan(successor.priority)
+  expect(election.decide(view([successor]), 5_000).priority).toBeGreaterThan(successor.priority)
+})
+
 test('a balancer outbids the holder only after it can pass packets on', () => {
   const election = backup()
   const holder = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'operator', isForced: false } })
