@@ -46,8 +46,9 @@ export function offerOf(
     const target = good.find(({ obstacle }) => obstacle === undefined) ?? good[0] ?? lastResort
     return target && { to: target.node, cause: usefulness, isForced: true }
   }
+  const servesNobody = usefulness === 'all-pools-empty' || usefulness === 'unresponsive'
   const better = candidates.find(
-    other => other.isSteady && compareUsefulness(other.usefulness, usefulness) < 0,
+    other => (other.isSteady || servesNobody) && compareUsefulness(other.usefulness, usefulness) < 0,
   )
   return better && { to: better.node, cause: 'better', isForced: true }
 }

@@ -77,10 +77,12 @@ test('a pool without servers on all balancers makes none of them worse', () => {
   )
 })
 
-test('a holder offers its address only to a better balancer that is steady', () => {
+test('a holder offers its address to a better balancer that is steady, and to any better one if it serves nobody', () => {
   const worse = { ...READY, usefulness: 'all-pools-empty', livePools: 0 } as const
   expect(offerOf(READY, [other(2)], false)).toBeUndefined()
-  expect(offerOf(worse, [other(2, { isSteady: false })], false)).toBeUndefined()
+  const unsteady = [other(2, { isSteady: false })]
+  expect(offerOf({ ...READY, usefulness: 'some-pools-empty' }, unsteady, false)).toBeUndefined()
+  expect(offerOf(worse, unsteady, false)).toMatchObject({ to: 'lb-2' })
   expect(offerOf(worse, [other(2, { isFresh: false }), other(3)], false)).toMatchObject({ to: 'lb-3' })
 })
 
