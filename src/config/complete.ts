@@ -125,7 +125,7 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
     if (cluster[key] < 1000) report.warn(`cluster.${key} is too low; set to 1s`)
     return Math.max(cluster[key], 1000)
   }
-  const bind = bindOf(cluster, world, report)
+  const bind = bindOf(settings, world, report)
   return {
     ...cluster,
     join: [...new Set([...join, ...retry_join])],
@@ -173,7 +173,7 @@ function checkDiscovery(
 
 /** Returns `bind`, with an address of `interface` instead of a wildcard such as 0.0.0.0. */
 function bindOf(
-  { bind, interface: name }: ClusterSettings,
+  { cluster: { bind, interface: name }, balancer }: Settings,
   world: ConfigWorld,
   report: ProblemReporter,
 ): Address {
@@ -192,7 +192,8 @@ function bindOf(
     return problem(`${name} does not have the address ${bind.ip}`)
   }
   const usable = addresses.filter(ip => !/^(fe80:|169\.254\.)/i.test(ip)) // not link-local
-  const ip = usable.find(address => isIP(address) === 4) ?? usable[0]
+  const own = usable.filter(ip => balancer?.address.includes(ip) !== true)
+  const ip = own.find(address => isIP(address) === 4) ?? own[0]
   return ip === undefined ? problem(`${name} has no address to bind to`) : { ip, port: bind.port }
 }
 

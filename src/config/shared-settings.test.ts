@@ -90,6 +90,11 @@ test('lines that only set headers, deny requests or set limits are copied', () =
   expect(leftOut({ extra: { frontends: { http: lines } } })).toEqual([])
 })
 
+test('an expression for balancing is not copied, because it can read the variables of the agent', () => {
+  expect(leftOut({ pools: { web: { balance: 'hash env(TOKEN)' } } })).toHaveLength(1)
+  expect(leftOut({ pools: { web: { balance: 'hdr(host)' } } })).toEqual([])
+})
+
 test('an answer with an unknown setting is refused, and other sections are ignored', () => {
   expect(readSharedSettings({ sections: { balancer: { run: 'id' } } })).toBeUndefined()
   expect(readSharedSettings({ error: 'not a balancer' })).toBeUndefined()

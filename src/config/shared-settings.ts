@@ -115,9 +115,11 @@ const RULES: Readonly<Record<string, Rule>> = {
   'balancer.frontends.*.tls.bind': BIND,
   'balancer.frontends.*.tls.certificates': FILE,
 
-  ...copied('balancer.pools.*', 'port balance mode protocol check sticky send_proxy retries hold'),
+  ...copied('balancer.pools.*', 'port mode protocol check sticky send_proxy retries hold'),
   ...copied('balancer.pools.*', 'slow_start min_servers outliers timeouts max_connections max_queue'),
   ...copied('balancer.pools.*', 'slots from.ring server_tls.verify'),
+  // `hash` takes an expression, which can read files and variables.
+  'balancer.pools.*.balance': { ...UNKNOWN, isHarmless: value => !String(value).startsWith('hash') },
   'balancer.pools.*.from.file': FILE,
   'balancer.pools.*.error_page': FILE,
   'balancer.pools.*.server_tls.ca': { ...FILE, isHarmless: oneOf('@system-ca') },

@@ -36,8 +36,10 @@ export const ADDRESS_SENTENCES: Sentences<AddressMessage, 'code'> = {
     say`${balancer} gets no VRRP packets for ${ip} from ${holder}. The site works, but if ${holder} fails, ${balancer} takes over only after some seconds. Allow ${FIREWALL} between the balancers`,
   'vip-taken': ({ ip, mac }) =>
     say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} has ${ip}, so this balancer does not take it. Its own addresses work. Remove the address there, or write a free one at balancer.address`,
+  'vip-removed': ({ ip }) =>
+    say`somebody else has added ${ip} to an interface of this balancer, which was not its holder. Muster has removed it. Take it out of this host's network settings. To move it: muster move-address`,
   'vip-no-interface': ({ ip, interface: name }) =>
-    say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work. Correct balancer.address, or name the interface in balancer.failover.interface`,
+    say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work. ${ifKnown`Bring ${name} up with an address of its own, which VRRP needs, or correct balancer.failover.interface` || 'Bring the interface up with an address of its own. Or correct balancer.address, or name the interface in balancer.failover.interface'}`,
   'vip-program-missing': ({ program }) =>
     say`the program ${program} is missing, so this balancer cannot hold a shared address. Its own addresses work. Install the package ${program === 'ip' ? 'iproute2' : program}`,
   'vip-no-rights':
@@ -93,7 +95,8 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
     'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that balancer has been without the address for a minute',
   'arp-settings':
     'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. A container needs both in its sysctls',
-  bound: 'a program listens on the shared address itself. Let it listen on all addresses, such as :80',
+  bound:
+    'HAProxy is bound to the shared address itself. In the template, write only the port: bind :80',
   hook: 'balancer.failover.hook moves the address, and such a network does not let Muster pass packets on to the old holder',
 }
 

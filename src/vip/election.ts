@@ -24,7 +24,9 @@ import {
   type AddressReport,
   bestFirst,
   compareUsefulness,
+  FORGET_AFTER_MS,
   isCandidate,
+  OTHERS_MAX,
   type Other,
   type Standing,
 } from './report.ts'
@@ -50,6 +52,8 @@ export interface View {
     | undefined
   /** The address is on an interface besides `lo`. */
   readonly hasAddress: boolean
+  /** The interface has a cable, and this host's own address. */
+  readonly hasSource: boolean
   /** No machine answers for the address, or nobody can tell. */
   readonly isFree: boolean
   /** The last attempt to pass packets on to a balancer. */
@@ -130,6 +134,8 @@ export class Election {
   /** Maps the balancers that have not taken an offer to the end of their pause. */
   readonly #pausedUntilMs = new Map<string, number>()
   #taking: Taking | undefined
+  /** Maps the sources of the balancers to the time at which one of them was last heard. */
+  #peers = new Map<string, number>()
   #priority = FAULT
   #role: Role = 'fault'
   #isDeaf = false
@@ -172,6 +178,7 @@ export class Election {
     const { memory } = this
     const isHeldElsewhere = view.others.some(({ isFresh, role }) => isFresh && role === 'holder')
     memory.isVerified ||= !view.hasAddress && (isHeldElsewhere || view.isFree)
+    this.#learnPeers(view.others, nowMs)
     this.#followAddress(view, nowMs)
     const move = this.holders.look(this.#claims(view, nowMs), view.others, nowMs)
     if (this.isHolder) this.#hold(view, nowMs)
@@ -194,6 +201,9 @@ export class Election {
     const offer = this.#offer
     return {
       ip: this.ip,
+      peers: [...this.#peers]
+        .sort(([a], [b]) => (a < b ? -1 : 1))
+        .map(([source, atMs]) => ({ source, silentMs: Math.max(0, Math.ceil(nowMs - atMs)) })),
       role: this.#role,
       term,
       priority: this.#priority,
@@ -340,7 +350,7 @@ export class Election {
   #priorityOf(view: View, nowMs: number): number {
     const { self, others, vrrp } = view
     const { isVerified, isListening, rival } = this.memory
-    if (!isVerified || self.usefulness === 'down') return FAULT
+    if (!isVerified || !view.hasSource || self.usefulness === 'down') return FAULT
     if (isListening || vrrp?.isArmed !== true) return LISTENING
     const holders = others.filter(({ isFresh, role }) => isFresh && role === 'holder')
     if (!this.isHolder) {
@@ -370,8 +380,19 @@ export class Election {
   /** A listener must hear the holder itself, not another listener. */
   #peersOf({ others }: View): string[] {
     const holders = others.filter(({ node }) => this.holders.names.includes(node))
-    const peers = this.memory.isListening && holders.length > 0 ? holders : others
-    return peers.flatMap(({ source }) => source ?? []).sort()
+    const isChoosy = this.memory.isListening && holders.length > 0
+    return (isChoosy ? holders.flatMap(({ source }) => source ?? []) : [...this.#peers.keys()]).sort()
+  }
+
+  /** After a boot, only the others can tell of a balancer whose agent is gone. */
+  #learnPeers(others: readonly Other[], nowMs: number): void {
+    const heard = others.flatMap(({ source, peers, heardAtMs }) => [
+      ...(source === undefined ? [] : [[source, heardAtMs] as const]),
+      ...peers.map(peer => [peer.source, heardAtMs - peer.silentMs] as const),
+    ])
+    const oldestFirst = [...this.#peers, ...heard].sort(([, a], [, b]) => a - b)
+    const recent = [...new Map(oldestFirst)].filter(([, atMs]) => nowMs - atMs < FORGET_AFTER_MS)
+    this.#peers = new Map(recent.sort(([, a], [, b]) => b - a).slice(0, OTHERS_MAX + 1))
   }
 
   #forwardTargetOf({ others }: View): Other | undefined {

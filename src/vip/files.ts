@@ -1,12 +1,18 @@
 /** The texts for keepalived and nft. Pure. */
 import { isIpv6, type Place } from './place.ts'
 import { FAULT } from './priority.ts'
+import { OTHERS_MAX } from './report.ts'
+
+/** The longest chain of former holders. */
+const HOPS_MAX = OTHERS_MAX + 1
 
 /** One address in keepalived. */
 export interface Instance extends Place {
   readonly ip: string
   readonly routerId: number
   readonly peers: readonly string[]
+  /** The peers are on this link. So a packet that has passed a router is forged (RFC 5798, 5.1.1.3). */
+  readonly isOnLink: boolean
   /** False: the instance takes part in VRRP, but never adds the address. */
   readonly isArmed: boolean
 }
@@ -79,6 +85,7 @@ function instanceText(
 ): string {
   const { ip, routerId, peers } = instance
   const name = nameOf(ip)
+  const limit = instance.isOnLink ? ' min_ttl 255' : ''
   const placeholder = isIpv6(ip) ? `fe80::112:${routerId}` : `127.112.0.${routerId}`
   const address = `
   virtual_ipaddress_excluded {
@@ -101,7 +108,7 @@ vrrp_instance ${name} {
   advert_int ${intervalMs / 1000}
   unicast_src_ip ${instance.source}
   unicast_peer {
-    ${(peers.length > 0 ? peers : [ip]).join('\n    ')}
+    ${(peers.length > 0 ? peers : [ip]).map(peer => `${peer}${limit}`).join('\n    ')}
   }
   virtual_ipaddress {
     ${hostPrefixOf(placeholder)} dev lo
@@ -133,27 +140,32 @@ export function noTableText(ip: string): string {
  * - A packet is unknown if it finds no socket, or only the listening one. `socket transparent` finds half-open connections.
  * - A connection with a SYN cookie, or with NAT, has no socket. So the set `opened` has those that began here.
  * - `dup` and `drop` send a packet on without routing, so the host need not be a router.
+ * - While an address moves back, two balancers pass packets on to each other. `dup` lowers the TTL, but never checks it.
  * - Both balancers get the news that a packet was too large, because either may have sent it.
  */
 export function tableText(ip: string, via: Place): string {
-  const [family, type, tooLarge] = isIpv6(ip)
-    ? ['ip6', 'ipv6_addr', 'icmpv6 type packet-too-big']
-    : ['ip', 'ipv4_addr', 'icmp type destination-unreachable']
-  const client = `${family} saddr . tcp sport`
-  const dup = `dup to ${via.source} device "${via.interface}"`
+  const [family, type, ttl, tooLarge] = isIpv6(ip)
+    ? ['ip6', 'ipv6_addr', 'ip6 hoplimit', 'icmpv6 type packet-too-big']
+    : ['ip', 'ipv4_addr', 'ip ttl', 'icmp type destination-unreachable']
+  const client = `${family} saddr . tcp sport . tcp dport`
   return `${noTableText(ip)}table ${tableOf(ip)} {
   set opened {
-    type ${type} . inet_service; size 65535; flags dynamic, timeout; timeout 30s;
+    type ${type} . inet_service . inet_service; size 65535; flags dynamic, timeout; timeout 30s;
+  }
+  chain former {
+    ${ttl} lt 2 return
+    ${ttl} gt ${HOPS_MAX} ${ttl} set ${HOPS_MAX}
+    dup to ${via.source} device "${via.interface}"
   }
   chain unknown {
     ${client} @opened update @opened { ${client} } accept
-    ${dup}
+    jump former
     drop
   }
   chain first {
     type filter hook prerouting priority -310; policy accept;
     ${family} daddr != ${ip} accept
-    ${tooLarge} ${dup}
+    ${tooLarge} jump former
     meta l4proto != tcp accept
     tcp flags & (syn | ack) == syn add @opened { ${client} }
     tcp flags & (syn | ack) == syn accept

@@ -4,7 +4,7 @@
  */
 export { FailoverHook, type HookFailure } from './hook.ts'
 export type { AddressSettings } from './schema.ts'
-export { Sharing } from './drivers/shared-addresses.ts'
+export { releaseLeftovers, Sharing } from './drivers/shared-addresses.ts'
 export {
   type AddressProblem,
   type AddressStatus,

@@ -1,6 +1,6 @@
 /** Keeps the reports of the other balancers. Each is asked again as soon as it has answered. */
 import { type Clock, messageOf, sleep } from '../base/index.ts'
-import { OTHERS_MAX, type Other, type Report, report } from './report.ts'
+import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report, report } from './report.ts'
 import type { AddressProblem } from './status.ts'
 
 export interface BalancerRing {
@@ -20,8 +20,6 @@ const RETRY_MS = 250
 const STRANGER_RETRY_MS = 1_000
 const STRANGERS_AT_ONCE = 8
 const SILENT_AFTER_MS = 10_000
-/** A balancer without an agent can still run keepalived. If it got no more VRRP packets, it would take the address. */
-const FORGET_AFTER_MS = 24 * 3_600_000
 /** An agent that has just started believes the reports of its predecessor this long. */
 const ADOPTED_MS = 10_000
 

@@ -7,6 +7,9 @@ import { MOVE_CAUSES, OBSTACLES, ROLES, USEFULNESS, type Usefulness } from './st
 /** Maximum number of other balancers. */
 export const OTHERS_MAX = 15
 
+/** A balancer without an agent can still run keepalived. If it got no more VRRP packets, it would take the address. */
+export const FORGET_AFTER_MS = 24 * 3_600_000
+
 const name = z.string().max(128)
 const number = z.number().min(0)
 /** It gets into keepalived's file and into nft's commands. */
@@ -17,6 +20,8 @@ const addressReport = z.object({
   ip,
   /** The balancer's own address on that interface. Absent: it takes no part in VRRP. */
   source: ip.optional(),
+  /** The sources of all balancers that it knows of, and how long each has been silent. */
+  peers: z.array(z.object({ source: ip, silentMs: number })).max(OTHERS_MAX + 1),
   role: z.enum(ROLES),
   /** Orders the holders: each new holder takes a higher number than all others have. 0: it has never held the address. */
   term: z.int().min(0),

@@ -38,7 +38,7 @@ export type Role = (typeof ROLES)[number]
  * - `nft-refused`: the kernel lacks NFT_SOCKET or NFT_DUP.
  * - `no-socket-destroy`: the kernel lacks INET_DIAG_DESTROY, and the balancer has held the address in the last minute.
  * - `arp-settings`: `arp_ignore=1` and `arp_announce=2` cannot be set, as in a container without `sysctls`.
- * - `bound`: a program listens on the shared address itself, instead of on all addresses.
+ * - `bound`: HAProxy listens on the shared address itself, instead of on all addresses.
  * - `hook`: a provider or a router moves the address. Such a network may drop packets that are passed on, so none are.
  */
 export const OBSTACLES = [
@@ -117,6 +117,8 @@ export type AddressProblem =
     }
   /** A machine answers for the address, and no balancer says that it holds it. `mac` undefined: this host, by another program. */
   | { readonly code: 'vip-taken'; readonly ip: string; readonly mac: string | undefined }
+  /** Somebody else has put the address on an interface of this backup, in the last 10 minutes. Muster has removed it. */
+  | { readonly code: 'vip-removed'; readonly ip: string }
   /** No interface has the address in its subnet, or `failover.interface` is missing, down, or has no address of that family. */
   | { readonly code: 'vip-no-interface'; readonly ip: string; readonly interface: string | undefined }
   /** `program`: `keepalived`, or `ip` of iproute2. */

@@ -24,6 +24,7 @@ function other(number: number, more: Partial<Other> = {}): Other {
     node: `lb-${number}`,
     ip: IP,
     source: `10.0.0.${number}`,
+    peers: [],
     role: 'backup',
     term: 0,
     priority: 190,
@@ -48,6 +49,7 @@ function view(others: readonly Other[], more: Partial<View> = {}): View {
     intervalMs: 100,
     vrrp: { state: more.hasAddress ? 'MASTER' : 'BACKUP', sinceMs: 0, isArmed: true },
     hasAddress: false,
+    hasSource: true,
     isFree: false,
     forwarding: undefined,
     counted: undefined,
@@ -171,6 +173,14 @@ test('of two holders that hear no VRRP, the one with the lower priority gives up
   expect(election.holders.problems(false, 400)).toEqual([
     { code: 'vip-two-holders', ip: IP, holders: ['lb-1', 'lb-2'], agoMs: 0 },
   ])
+})
+
+test('a balancer sends VRRP also to one that only the others have heard, for a day', () => {
+  const election = backup()
+  const telling = other(2, { peers: [{ source: '10.0.0.3', silentMs: 3_600_000 }] })
+  expect(election.decide(view([telling]), 0).peers).toEqual(['10.0.0.2', '10.0.0.3'])
+  expect(election.decide(view([other(2)]), 1_000).peers).toEqual(['10.0.0.2', '10.0.0.3'])
+  expect(election.decide(view([other(2)]), 23.5 * 3_600_000).peers).toEqual(['10.0.0.2'])
 })
 
 test('an address goes to the interface of its subnet, and with a hook to that of the ring', () => {

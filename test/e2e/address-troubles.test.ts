@@ -11,6 +11,7 @@ import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { ask } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
+import { tableOf, tableText } from '../../src/vip/files.ts'
 
 async function untilSaid(machine: Machine, sentence: RegExp): Promise<void> {
   await eventually(
@@ -254,4 +255,88 @@ test('a balancer that stops waits for a successor whose agent is silent for a mo
     line => line !== undefined,
   )
   expect(moved).toContain(`because ${holder.name} stops`)
+})
+
+test('a stray packet does not go round for ever while the address moves back, and one port of a client serves two connections', async () => {
+  const frontends = { a: { bind: ':8080', pool: 'web' }, b: { bind: ':8081', pool: 'web' } }
+  await using tier = await AddressTier.start({ settings: () => ({ balancer: { frontends } }) })
+  const first = await tier.untilSteady()
+  const second = otherThan(tier, first)
+  const from = { host: tier.address, localPort: 21_000 }
+  const old = connect({ ...from, port: 8080 })
+  await once(old, 'connect')
+  await move(tier, first, second)
+  const young = connect({ ...from, port: 8081 })
+  await once(young, 'connect')
+  old.write('GET / HTTP/1.0\r\n\r\n')
+  expect(String((await once(old, 'data'))[0])).toMatch(/^HTTP\/1.\d 200/)
+  old.destroy()
+  young.destroy()
+
+  // Both balancers get the table that they have for a moment during a move back.
+  const tableFor = ({ host }: Machine) =>
+    tableText(tier.address, { interface: 'data', source: tier.ip(host) }).replaceAll('muster_', 'loop_')
+  await on(tier, first.host, `nft '${tableFor(second)}'`)
+  await on(tier, second.host, `nft '${tableFor(first)}'`)
+  await on(
+    tier,
+    first.host,
+    `nft 'insert rule ${tableOf(tier.address).replace('muster_', 'loop_')} unknown counter'`,
+  )
+  using socket = await openSocket(tier)
+  await on(
+    tier,
+    second.host,
+    `nft 'flush set ${tableOf(tier.address).replace('muster_', 'loop_')} opened'`,
+  )
+  await on(
+    tier,
+    second.host,
+    `nft 'add table ip mute; add chain ip mute out { type filter hook output priority 0; }; add rule ip mute out tcp flags rst drop'`,
+  )
+  await on(tier, second.host, `ss -K src ${tier.address} >/dev/null`)
+  socket.echo().catch(() => undefined)
+  const count = async () =>
+    Number(/packets (\d+)/.exec(await on(tier, first.host, 'nft list ruleset'))?.[1])
+  expect(await eventually(count, packets => packets > 0)).toBeLessThan(1_000)
+})
+
+test('a host that is no balancer any more keeps neither keepalived nor the address', async () => {
+  await using tier = await AddressTier.start({ balancers: 1 })
+  const host = await tier.untilSteady()
+  await tier.kill(host, 'agent')
+  await host.agent.process.exited
+  const path = join(host.agent.directory, 'muster.yaml')
+  const config = JSON.parse(readFileSync(path, 'utf8')) as object
+  writeFileSync(path, JSON.stringify({ ...config, balancer: undefined }))
+  tier.startAgain(host.name, host.host)
+  await until(async () => !(await on(tier, host.host, 'ip address')).includes(` ${tier.address}/`))
+  expect(tier.pidsOf(host, 'keepalived')).toEqual([])
+})
+
+test('a backup whose interface is made again can still take over, and removes an address that was added by hand', async () => {
+  await using tier = await AddressTier.lay()
+  const holder = tier.addBalancer()
+  tier.addServer()
+  await tier.untilHolder()
+  const makeInterface = `ip link add lan link data address 02:77:00:00:09:02 type macvlan; ip address add ${tier.ip(2)}/24 dev lan; ip link set lan up`
+  await on(tier, 2, `ip -4 address flush dev data; ip link set data arp off; ${makeInterface}`)
+  await on(tier, 1, `ip neighbour replace ${tier.ip(2)} lladdr 02:77:00:00:09:02 dev data`)
+  const backup = tier.addBalancer()
+  await tier.untilSteady()
+  await on(tier, 2, `ip link del lan; ${makeInterface}; ip address add ${tier.address}/32 dev lan`)
+  await untilSaid(backup, /somebody else has added/)
+  await tier.untilSteady()
+  await tier.cutPower(holder)
+  await until(async () => (await on(tier, 2, 'ip address show dev lan')).includes(` ${tier.address}/`))
+})
+
+test('a holder that loses its own address gives the shared one up, and never gossips from it', async () => {
+  await using tier = await AddressTier.start({ balancers: 1 })
+  const holder = await tier.untilSteady()
+  await on(tier, 1, `ip address del ${tier.ip(1)}/24 dev data`)
+  await until(async () => !(await tier.hasAddress(1)))
+  await on(tier, 1, `ip address add ${tier.ip(1)}/24 dev data`)
+  await tier.untilSteady()
+  expect(holder.agent.process.output).not.toContain('starts anew')
 })

@@ -3,7 +3,13 @@ import { componentLog, MusterError, messageOf } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/index.ts'
 import { type AddressMessage, toSentence } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { AddressProblem, Health, SharedAddresses, Sharing } from '../../vip/index.ts'
+import {
+  type AddressProblem,
+  type Health,
+  releaseLeftovers,
+  type SharedAddresses,
+  Sharing,
+} from '../../vip/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { AddressesWithRivals } from '../balancer/rival-holders.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
@@ -18,30 +24,32 @@ export async function shareAddresses(
   balancing: Balancing | undefined,
   stickTables: StickTables | undefined,
 ): Promise<SharedAddresses | undefined> {
-  if (balancing === undefined) return undefined
   const { config, clock, serf, supervisor, scope, components } = node
-  const [haproxy, vip] = await Promise.all([
-    import('../../haproxy/index.ts'),
-    import('../../vip/index.ts'),
-  ])
+  const directory = join(config.run_dir, 'vip')
+  if (balancing === undefined) {
+    await releaseLeftovers(directory, { clock, supervisor, haproxySocket: '' })
+    return undefined
+  }
+  const haproxy = await import('../../haproxy/index.ts')
   const log = componentLog(node.log, 'address')
   const sockets = haproxy.socketPaths({ runDir: config.run_dir })
   const wantsToJoin = config.cluster.join.length > 0 || config.cluster.discover !== undefined
   const isJoining = () => wantsToJoin && serf.members().length === 1
   scope.defer(supervisor.onOutput('vip', line => log.debug({ service: 'keepalived' }, line)))
   const sharing = scope.use(
-    await vip.Sharing.start({
+    await Sharing.start({
       clock,
       log,
       supervisor,
       node: serf.local(),
-      directory: join(config.run_dir, 'vip'),
+      directory,
       haproxySocket: sockets.master, // a template may lack the other one
       ring: { balancers: () => balancerStatesOf(serf), ask: node.peers.followAddresses, isJoining },
       settings: () => balancing.settings(),
       health: () => healthOf(node, balancing, isJoining()),
       learningFrom: () => stickTables?.learningFrom() ?? [],
       explain: ({ reason }) => reason && toSentence(reason),
+      isFrontend: address => balancing.balancer.frontendTest()(address),
       endKeepAlive: () => endKeepAlive(balancing, node),
       requestAges: () => haproxy.requestAges(sockets, clock).catch(() => new Map()),
     }),

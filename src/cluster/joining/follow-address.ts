@@ -19,8 +19,9 @@ export function followAddress(
   scope: Scope,
 ): () => AddressWarning[] {
   let warnings: AddressWarning[] = []
-  const onLook = (present: string | undefined) => {
+  const onLook = (ips: readonly string[]) => {
     warnings = []
+    const present = ips.find(own => !isShared(own, readConfig))
     if (present === undefined) return
     const place = settingWith(ip, readConfig)
     if (place !== undefined) return void warnings.push({ code: 'address-gone', place, ip, present })
@@ -29,6 +30,15 @@ export function followAddress(
   }
   watchAddress(ip, onLook, clock, scope)
   return () => warnings
+}
+
+/** The shared address of a balancer belongs to another host after the next move. */
+function isShared(ip: string, readConfig: () => AgentConfig): boolean {
+  try {
+    return readConfig().balancer?.address.includes(ip) === true
+  } catch {
+    return false // `settingWith` names the error, and no agent starts
+  }
 }
 
 /** Returns the setting that keeps the next agent from using another address. */

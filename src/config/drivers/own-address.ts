@@ -19,11 +19,11 @@ export function ownAddressesText(): string {
 /**
  * Watches the network interface that has `ip`. An interface without any address, or without a cable,
  * does not count as a change.
- * @param onLook gets the address that the interface has in place of `ip`, or undefined
+ * @param onLook gets the addresses that the interface has in place of `ip`
  */
 export function watchAddress(
   ip: string,
-  onLook: (present: string | undefined) => void,
+  onLook: (present: readonly string[]) => void,
   clock: Clock,
   scope: Scope,
 ): void {
@@ -34,7 +34,7 @@ export function watchAddress(
       await sleep(clock, WATCH_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
       const ips = ipsOf(name).filter(own => isIP(own) === isIP(ip))
-      onLook(ips.includes(ip) ? undefined : ips.find(own => !LINK_LOCAL.test(own)))
+      onLook(ips.includes(ip) ? [] : ips.filter(own => !LINK_LOCAL.test(own)))
     }
   })
 }

@@ -259,7 +259,10 @@ export const NODE_RULES: readonly Rule[] = [
   ['vip-two-holders', c => c.warning?.code === 'vip-two-holders' && c.warning.agoMs === 0],
   ['haproxy-down', isHaproxyDown],
   [balancerProblemCode, () => true],
-  [addressProblemCode, c => !hasWarning('vip-no-holder', 'vip-two-holders', 'vip-move-breaks')(c)],
+  [
+    addressProblemCode,
+    c => !hasWarning('vip-no-holder', 'vip-two-holders', 'vip-move-breaks', 'vip-removed')(c),
+  ],
   ['alone', isAlone],
   ['partition', isPartition],
   ['mass-disappearance', c => c.guard?.guard === 'mass disappearance'],
@@ -277,6 +280,7 @@ export const NODE_RULES: readonly Rule[] = [
   ['rolled-back', hasWarning('rolled-back')],
   ['vip-two-holders', c => c.warning?.code === 'vip-two-holders' && c.warning.agoMs > 0],
   ['vip-move-breaks', hasWarning('vip-move-breaks')],
+  ['vip-removed', hasWarning('vip-removed')],
 ]
 
 /** Rules for the lists from which a pool takes servers. */

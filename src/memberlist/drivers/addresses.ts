@@ -45,5 +45,7 @@ export async function resolveTarget(
 
 function privateAddress(): string | undefined {
   const own = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
-  return own.find(({ address, internal }) => !internal && isPrivate(address))?.address
+  const usable = own.filter(({ address, internal }) => !internal && isPrivate(address))
+  // An address without a subnet may be a shared one, which moves between hosts.
+  return (usable.find(({ cidr }) => !cidr?.endsWith('/32')) ?? usable[0])?.address
 }

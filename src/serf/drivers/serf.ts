@@ -51,6 +51,8 @@ export class Serf implements Engine {
   readonly #deps: Deps
   readonly #core: SerfCore
   readonly #snapshotFile: SnapshotFile | undefined
+  /** The address that this node had before its start. Old gossip still has it. */
+  readonly #formerAddress: string | undefined
   readonly #retiredKeys: RetiredKeys | undefined
   readonly #keyRepair: KeyRepair
   readonly #events: Listeners<SerfEvent>
@@ -88,6 +90,7 @@ export class Serf implements Engine {
     this.#deps = deps
     this.#core = core
     this.#snapshotFile = snapshotFile
+    this.#formerAddress = snapshotFile?.snapshot.nodes.get(config.name)
     this.#retiredKeys = retiredKeys
     const thisNode = {
       keyring: config.keyring,
@@ -200,6 +203,7 @@ export class Serf implements Engine {
       if (member?.status !== 'alive' || this.#nowMs() - lastSeenMs >= CONFLICT_SHOWN_MS) return []
       const address = formatAddress(member)
       if (address === rival) return [] // the member has moved, so there is no second node
+      if (name === this.#config.name && rival === this.#formerAddress) return []
       return [{ code: 'name-claimed', name, address, rival } as const]
     })
   }

@@ -1,5 +1,5 @@
 /** One shared address on this host. Looks at the kernel, lets `Election` decide, and carries that out. */
-import { type Clock, type Log, messageOf } from '../../base/index.ts'
+import { type Address, type Clock, type Log, messageOf } from '../../base/index.ts'
 import type { Keepalived } from './keepalived.ts'
 import * as network from './network.ts'
 import { Election, type Memory, type View, type Wanted } from '../election.ts'
@@ -15,6 +15,8 @@ export interface AddressDeps {
   readonly keepalived: Keepalived
   /** Asks for another pass. */
   readonly wake: () => void
+  /** Tells whether HAProxy is bound to this address and port. */
+  readonly isFrontend: (address: Address) => boolean
   /** Makes HAProxy end each connection after its next answer. Resolves false if it should be tried again. */
   readonly endKeepAlive: () => Promise<boolean>
   /** Maps HAProxy's clients, as `ip:port`, to the age of their request in ms. */
@@ -22,7 +24,10 @@ export interface AddressDeps {
 }
 
 /** The facts that are the same for all addresses, and the host's addresses. */
-export type HostFacts = Omit<View, 'vrrp' | 'hasAddress' | 'isFree' | 'forwarding' | 'counted'> & {
+export type HostFacts = Omit<
+  View,
+  'vrrp' | 'hasAddress' | 'hasSource' | 'isFree' | 'forwarding' | 'counted'
+> & {
   readonly addresses: readonly HostAddress[]
   /** False if programs or rights are missing. */
   readonly canWork: boolean
@@ -37,6 +42,9 @@ const TABLE_CHECK_EVERY_MS = 1_000
 const AGES_CONNECTIONS_MAX = 2_000
 /** keepalived is replaced if the interface differs this long from what keepalived says. */
 const MISMATCH_MS_MAX = 3_000
+/** An address that stays this long on a backup was added by somebody else. */
+const FOREIGN_MS = 500
+const REMOVAL_SHOWN_MS = 600_000
 const TIME_WAIT_MS = 60_000
 
 type Job =
@@ -62,8 +70,11 @@ export class SharedAddress {
   readonly #running = new Map<Job, Promise<void>>()
   readonly #dueAtMs = new Map<Job, number>()
   #wanted: Wanted | undefined
-  #hasAddress = false
+  /** The interface that has the address, besides `lo`. */
+  #foundOn: string | undefined
   #hasHook = false
+  #hasSource = false
+  #removedAtMs = Number.NEGATIVE_INFINITY
   #isOnLoopback = false
   /** The answer to the last ARP probe. */
   #owner: { readonly mac: string | undefined } | undefined
@@ -88,12 +99,19 @@ export class SharedAddress {
     this.#deps = deps
   }
 
+  get #hasAddress(): boolean {
+    return this.#foundOn !== undefined
+  }
+
   /** Makes one pass. Slow work goes on in the background, and asks for the next pass. */
   update(facts: HostFacts, nowMs: number): Wanted {
     const { ip, election } = this
     const own = facts.addresses.filter(address => address.ip === ip)
-    this.#hasAddress = own.some(address => address.interface !== 'lo')
+    this.#foundOn = own.find(address => address.interface !== 'lo')?.interface
     this.#isOnLoopback = own.some(address => address.interface === 'lo')
+    const hadSource = this.#hasSource
+    this.#hasSource = facts.addresses.some(address => address.ip === this.place?.source)
+    if (this.#hasSource && !hadSource) this.#dueAtMs.delete('check')
     const wasHolder = election.isHolder
     // An early answer would be outdated by the time that this balancer may take the address.
     const isUnanswered = !facts.isStarting && this.#owner !== undefined && this.#owner.mac === undefined
@@ -102,6 +120,7 @@ export class SharedAddress {
       ...facts,
       vrrp: this.#deps.keepalived.instanceOf(ip),
       hasAddress: this.#hasAddress,
+      hasSource: this.#hasSource,
       isFree: facts.hasHook || isUnanswered,
       forwarding: this.#table === 'unknown' ? undefined : this.#table,
       counted: this.#counted,
@@ -117,7 +136,8 @@ export class SharedAddress {
   instance(): Instance | undefined {
     const { ip, place, routerId } = this
     if (place === undefined || this.#wanted === undefined) return undefined
-    return { ip, ...place, routerId, peers: this.#wanted.peers, isArmed: this.#wanted.isArmed }
+    const peers = this.#wanted.peers.filter(peer => peer !== place.source)
+    return { ip, ...place, routerId, peers, isOnLink: !this.#hasHook, isArmed: this.#wanted.isArmed }
   }
 
   report(nowMs: number): AddressReport {
@@ -144,7 +164,8 @@ export class SharedAddress {
     return vrrp?.state === 'FAULT' && nowMs - sinceMs > MISMATCH_MS_MAX
   }
 
-  problems(): AddressProblem[] {
+  problems(nowMs: number): AddressProblem[] {
+    if (nowMs - this.#removedAtMs < REMOVAL_SHOWN_MS) return [{ code: 'vip-removed', ip: this.ip }]
     const mac = this.#hasAddress ? undefined : this.#owner?.mac
     const isTaken = !this.election.memory.isVerified && (this.#hasAddress || mac !== undefined)
     return isTaken ? [{ code: 'vip-taken', ip: this.ip, mac }] : []
@@ -157,14 +178,8 @@ export class SharedAddress {
 
   /** Takes all of this address from the host. Call it when keepalived no longer has it. */
   async release(): Promise<void> {
-    const { ip, place } = this
     await this.whenIdle()
-    if (!this.election.memory.isVerified) return
-    await network.resetConnections(ip)
-    // The address goes first. With it and without the table, this host would reset the connections of older holders.
-    for (const from of ['lo', ...(place === undefined ? [] : [place.interface])])
-      await network.removeAddress(ip, from).catch(() => undefined) // the interface may be gone
-    if (this.#table !== undefined) await network.setTable(ip, undefined).catch(() => undefined)
+    if (this.election.memory.isVerified) await network.releaseAddress(this.ip)
   }
 
   #noteChangeOfHolder(): void {
@@ -210,6 +225,10 @@ export class SharedAddress {
     const isExpected = vrrp?.state === 'MASTER' && isArmed
     const differs = vrrp?.state !== undefined && this.isPlaced && isExpected !== this.#hasAddress
     this.#mismatchSinceMs = differs ? (this.#mismatchSinceMs ?? nowMs) : undefined
+    const isForeign = this.#hasAddress && vrrp?.state !== 'MASTER'
+    if (!isForeign || nowMs - (this.#mismatchSinceMs ?? nowMs) < FOREIGN_MS) return
+    this.#removedAtMs = nowMs
+    this.#start('remove', 0, () => network.removeAddress(ip, this.#foundOn ?? place.interface))
   }
 
   #keepTable({ forwardTo }: Wanted, place: Place): void {
@@ -252,12 +271,19 @@ export class SharedAddress {
 
   async #check(place: Place): Promise<void> {
     const { ip } = this
+    const { isFrontend, keepalived } = this.#deps
+    const index = await network.indexOf(place.interface)
+    if (index === undefined) return
+    keepalived.followInterface(place.interface, index)
     const isKnownToLoad = this.#dueAtMs.has('check') && this.#obstacle === undefined
     if (!isIpv6(ip) && !network.ensureArpSettings()) this.#obstacle = 'arp-settings'
     else if (!network.hasProgram('ss')) this.#obstacle = 'no-ss'
     else if (!network.hasProgram('nft')) this.#obstacle = 'no-nft'
     else if (!isKnownToLoad && !(await network.canLoadTable(ip, place))) this.#obstacle = 'nft-refused'
-    else this.#obstacle = (await network.isBound(ip)) ? 'bound' : undefined
+    else
+      this.#obstacle = (await network.boundPorts(ip)).some(port => isFrontend({ ip, port }))
+        ? 'bound'
+        : undefined
   }
 
   async #count(): Promise<void> {

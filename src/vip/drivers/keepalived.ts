@@ -9,6 +9,7 @@ import {
   groupMembers,
   identify,
   processIds,
+  readRegularFile,
   signalGroup,
   signalProcess,
   systemProgram,
@@ -33,6 +34,8 @@ export const keepalivedMemory = z.object({
   pid: z.int().optional(),
   /** The text of the file in force. */
   text: z.string(),
+  /** Maps the names of interfaces to the indexes that this process knows. */
+  interfaces: z.record(z.string(), z.int()),
   /** By the name of the instance. */
   instances: z.record(
     z.string(),
@@ -66,7 +69,7 @@ export class Keepalived {
     onChange: () => void,
   ) {
     this.#directory = directory
-    this.memory = saved ?? { text: '', instances: {} }
+    this.memory = saved ?? { text: '', interfaces: {}, instances: {} }
     this.#deps = deps
     this.#onChange = onChange
     this.#haproxyCheck = checkOf(deps.haproxySocket)
@@ -99,7 +102,15 @@ export class Keepalived {
     const pid = this.#pid()
     if (pid === undefined && this.memory.pid !== undefined)
       for (const instance of Object.values(this.memory.instances)) instance.state = undefined
+    if (pid !== this.memory.pid) this.memory.interfaces = {}
     this.memory.pid = pid
+  }
+
+  /** Replaces keepalived if an interface has been made again. It would keep its old sockets, and be deaf and mute. */
+  followInterface(name: string, index: number): void {
+    const known = this.memory.interfaces[name]
+    this.memory.interfaces[name] = index
+    if (typeof known === 'number' && known !== index) this.kill()
   }
 
   /** keepalived sees the new file at once. @throws the system's error */
@@ -162,12 +173,13 @@ export class Keepalived {
   }
 
   /** Maps the router ids of other keepalived processes in this network to their files. */
-  foreignRouterIds(): Map<number, string> {
+  async foreignRouterIds(): Promise<Map<number, string>> {
     const ids = new Map<number, string>()
     for (const file of new Set(processIds().flatMap(fileOfKeepalived))) {
       if (file.startsWith(this.#directory)) continue
-      const text = orEmpty(() => readFileSync(file, 'latin1'))
-      for (const [, id] of text.matchAll(/^\s*virtual_router_id\s+(\d+)/gm)) ids.set(Number(id), file)
+      const text = await readRegularFile(file, 2 ** 20).catch(() => '')
+      for (const [, id] of text.matchAll(/^[ \t]*virtual_router_id[ \t]+(\d+)/gm))
+        ids.set(Number(id), file)
     }
     return ids
   }
@@ -259,7 +271,7 @@ export class Keepalived {
 function checkOf(haproxySocket: string): string | undefined {
   const grep = systemProgram('grep')
   const isRoots = statSync(grep, { throwIfNoEntry: false })?.uid === 0
-  return isRoots ? `${grep} -qF '${haproxySocket}' /proc/net/unix` : undefined
+  return isRoots ? `${grep} -q '^[0-9a-fA-F: ]*${haproxySocket}' /proc/net/unix` : undefined
 }
 
 /** Returns the configuration of a process, if it is root's keepalived in this network. */

@@ -50,6 +50,12 @@ export function hostAddresses(): HostAddress[] {
   )
 }
 
+/** Returns a number that changes when an interface is deleted and made again. Undefined if there is none. */
+export async function indexOf(name: string): Promise<number | undefined> {
+  const line = await run('ip', '-oneline', 'link', 'show', 'dev', name).catch(() => '')
+  return Number.parseInt(line, 10) || undefined
+}
+
 /** Makes it safe to have an IPv4 address on `lo`. @returns false if that is not allowed, as in most containers */
 export function ensureArpSettings(): boolean {
   try {
@@ -112,9 +118,9 @@ export async function listConnections(ip: string): Promise<Connections> {
   return { clients: open.map(({ client }) => client), recent: foreign.length }
 }
 
-/** True if a program listens on the address itself. Its socket would take the packets of all unknown connections. */
-export async function isBound(ip: string): Promise<boolean> {
-  return (await listSockets(ip, 'listening')).length > 0
+/** Returns the ports with a socket that listens on the address itself. Such a socket takes the packets of unknown connections. */
+export async function boundPorts(ip: string): Promise<number[]> {
+  return (await listSockets(ip, 'listening')).map(({ port }) => port)
 }
 
 /**
@@ -134,6 +140,14 @@ export async function forgetEndedConnections(ip: string): Promise<boolean> {
 /** Sends a reset to the clients that are left, so that those who only read do not wait for ever. */
 export function resetConnections(ip: string): Promise<void> {
   return destroySockets(ip, 'connected')
+}
+
+/** Takes an address and its table from this host. Programs can be missing, so failures are ignored. */
+export async function releaseAddress(ip: string): Promise<void> {
+  await resetConnections(ip)
+  // The address goes first. With it and without the table, this host would reset the connections of older holders.
+  await succeeds(run('ip', 'address', 'flush', 'to', hostPrefixOf(ip)))
+  await succeeds(setTable(ip, undefined))
 }
 
 /** Replaces the address's table in one step. @param via undefined deletes it */
@@ -159,8 +173,10 @@ async function listSockets(ip: string, states: 'connected' | 'listening') {
   const filter = states === 'listening' ? ['-l'] : ['state', states]
   const lines = (await run('ss', '-Htn', ...filter, 'src', `[${ip}]`)).split('\n')
   return lines.flatMap(line => {
-    const [state = '', , , , peer] = line.trim().split(/\s+/)
-    return peer === undefined ? [] : { state, client: plainClient(peer) }
+    const [state = '', , , local = '', peer] = line.trim().split(/\s+/)
+    return peer === undefined
+      ? []
+      : { state, port: Number(local.split(':').at(-1)), client: plainClient(peer) }
   })
 }
 

@@ -5,7 +5,13 @@ import { bootId, type Deps, Listeners, messageOf, type Timer } from '../../base/
 import type { ServiceStatus } from '../../supervisor/index.ts'
 import { type AddressDeps, SharedAddress } from './address.ts'
 import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './keepalived.ts'
-import { hasNetworkRights, hasProgram, hostAddresses, resetConnections } from './network.ts'
+import {
+  hasNetworkRights,
+  hasProgram,
+  hostAddresses,
+  releaseAddress,
+  resetConnections,
+} from './network.ts'
 import { readJson, writeNow } from './state-file.ts'
 import { memory } from '../election.ts'
 import { balancingOfferOf, targetOf } from '../offers.ts'
@@ -28,7 +34,7 @@ import { type Health, UsefulnessMeter } from '../usefulness.ts'
 export interface SharingDeps
   extends Omit<Deps, 'random'>,
     KeepalivedDeps,
-    Pick<AddressDeps, 'endKeepAlive' | 'requestAges'> {
+    Pick<AddressDeps, 'isFrontend' | 'endKeepAlive' | 'requestAges'> {
   readonly node: { readonly name: string; readonly ip: string }
   /** A directory in `run_dir`. */
   readonly directory: string
@@ -59,6 +65,17 @@ const SUCCESSOR_MS = { good: 8_000, any: 4_000 }
 /** The reports must show one move before the next one for the balance begins. */
 const BALANCE_PAUSE_MS = 2_000
 const FAILURE_SHOWN_MS = 60_000
+
+/** Takes keepalived, addresses and tables from a host that is no balancer any more. Does nothing on other hosts. */
+export async function releaseLeftovers(directory: string, deps: KeepalivedDeps): Promise<void> {
+  const path = join(directory, 'state.json')
+  const former = saved.safeParse(readJson(path)).data
+  if (former === undefined || former.addresses.length === 0) return
+  await new Keepalived(directory, undefined, deps, () => undefined).stop()
+  for (const { ip } of former.addresses.filter(address => address.memory.isVerified))
+    await releaseAddress(ip)
+  writeNow(path, '{}')
+}
 
 export class Sharing implements SharedAddresses, AsyncDisposable {
   readonly #deps: SharingDeps
@@ -396,8 +413,12 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       this.#keepalived.kill()
     }
     this.#host = { atMs: nowMs, problems, wasFrozen: isFrozen }
-    if (nowMs - this.#foreign.atMs >= FOREIGN_CHECK_EVERY_MS)
-      this.#foreign = { atMs: nowMs, ids: this.#keepalived.foreignRouterIds() }
+    if (nowMs - this.#foreign.atMs < FOREIGN_CHECK_EVERY_MS) return
+    this.#foreign.atMs = nowMs
+    this.#keepalived.foreignRouterIds().then(
+      ids => (this.#foreign.ids = ids),
+      () => undefined, // no file descriptor is free
+    )
   }
 
   #balance(nowMs: number): void {
@@ -471,8 +492,11 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   #problemsOf(address: SharedAddress, nowMs: number): AddressProblem[] {
     const { ip, election, routerId } = address
     const isStarting = nowMs - this.#startedAtMs < START_MS_MAX.arp || this.#isStarting
-    const own = isStarting ? [] : address.problems() // the owner may be a balancer that has not answered yet
-    const problems = [...election.holders.problems(isStarting || own.length > 0, nowMs), ...own]
+    const own = isStarting ? [] : address.problems(nowMs) // the owner may be a balancer that has not answered yet
+    const problems = [
+      ...election.holders.problems(isStarting || own.some(({ code }) => code === 'vip-taken'), nowMs),
+      ...own,
+    ]
     const chosen = this.#deps.settings().failover.interface ?? undefined
     if (!address.isPlaced) problems.push({ code: 'vip-no-interface', ip, interface: chosen })
     const file = this.#foreign.ids.get(routerId)

@@ -52,6 +52,7 @@ export const ADDRESS_DIAGNOSES = {
     headline: NO_ANSWER,
   },
   'vip-move-breaks': { severity: 'wished', isWarning: true, sentence: warningSentence },
+  'vip-removed': { severity: 'wished', isWarning: true, sentence: warningSentence },
   'vip-taken': CANNOT_HOLD,
   'vip-no-interface': CANNOT_HOLD,
   'vip-program-missing': CANNOT_HOLD,
