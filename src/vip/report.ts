@@ -1,4 +1,4 @@
-/** What a balancer tells the other balancers. Only a holder of the balancer key can read or send it. */
+/** The report of a balancer to the other balancers. Only a holder of the balancer key can read or send it. */
 import * as z from 'zod'
 import { canonicalIp } from '../base/index.ts'
 import { ADDRESSES_MAX } from './schema.ts'

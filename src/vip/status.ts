@@ -1,4 +1,4 @@
-/** What the other modules can see of the shared addresses, and ask of them. */
+/** The shared addresses as the other modules see and move them. */
 import { MusterError } from '../base/index.ts'
 
 /**
@@ -22,7 +22,7 @@ export const USEFULNESS = [
 export type Usefulness = (typeof USEFULNESS)[number]
 
 /**
- * What a balancer does for one address.
+ * The part of a balancer in one address.
  * - `holder`: the address is on its interface.
  * - `taking`: it takes the address over in a planned move.
  * - `backup`: it takes over if the holder falls silent.
