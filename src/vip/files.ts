@@ -77,7 +77,7 @@ vrrp_script haproxy {
 /**
  * VRRP's packets must name an address, and all balancers must name the same. They name a placeholder on `lo`, so
  * that an instance can listen without the real address. Without a peer, keepalived would use multicast. So
- * a single balancer sends to the shared address, which is itself.
+ * a single balancer sends to the shared address, which is itself. Without `unicast_ttl`, IPv6 packets have a hop limit of 64.
  */
 function instanceText(
   instance: Instance,
@@ -107,6 +107,7 @@ vrrp_instance ${name} {
   priority 1
   advert_int ${intervalMs / 1000}
   unicast_src_ip ${instance.source}
+  unicast_ttl 255
   unicast_peer {
     ${(peers.length > 0 ? peers : [ip]).map(peer => `${peer}${limit}`).join('\n    ')}
   }

@@ -27,7 +27,12 @@ export const sharedAddresses = listOf(RULE, ip)
 
 export const failover = section({
   interface: orNull(
-    line.regex(/^[\w.@+-]{1,15}$/, 'takes the name of an interface, such as eth0'),
+    line
+      .regex(/^[\w.@+-]{1,15}$/, 'takes the name of an interface, such as eth0')
+      .refine(
+        name => name !== 'lo',
+        'cannot be lo; name the interface on which the balancers reach each other',
+      ),
   ).describe('The interface for the addresses. Default: the one whose subnet has the address.'),
   router_id: orNull(z.int('takes a whole number').min(1).max(ROUTER_ID_MAX)).describe(
     "VRRP's `virtual_router_id` of the lowest address. The other addresses get the next numbers. Default: the last byte of each address.",

@@ -340,3 +340,13 @@ test('a holder that loses its own address gives the shared one up, and never gos
   await tier.untilSteady()
   expect(holder.agent.process.output).not.toContain('starts anew')
 })
+
+test('an IPv6 address has a backup that hears VRRP, and keeps its connections in a planned move', async () => {
+  await using tier = await AddressTier.start({ families: [6] })
+  const first = await tier.untilSteady()
+  const second = otherThan(tier, first)
+  using socket = await openSocket(tier)
+  await move(tier, first, second)
+  await socket.echo()
+  expect(await tier.untilSteady()).toBe(second)
+})
