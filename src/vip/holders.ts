@@ -80,9 +80,10 @@ export class Holders {
     return this.#names.length > 0 ? 0 : nowMs - this.#lastHeldAtMs
   }
 
-  problems(isStarting: boolean, nowMs: number): AddressProblem[] {
+  /** @param mayBeHeld this balancer cannot see all holders */
+  problems(mayBeHeld: boolean, nowMs: number): AddressProblem[] {
     const [ip, conflict] = [this.#ip, this.conflict(nowMs)]
-    const isVacant = !isStarting && this.vacantMs(nowMs) >= NO_HOLDER_AFTER_MS
+    const isVacant = !mayBeHeld && this.vacantMs(nowMs) >= NO_HOLDER_AFTER_MS
     return [
       ...(isVacant ? [{ code: 'vip-no-holder', ip } as const] : []),
       ...(conflict === undefined ? [] : [{ code: 'vip-two-holders', ip, ...conflict } as const]),

@@ -493,16 +493,19 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const { ip, election, routerId } = address
     const isStarting = nowMs - this.#startedAtMs < START_MS_MAX.arp || this.#isStarting
     const own = isStarting ? [] : address.problems(nowMs) // the owner may be a balancer that has not answered yet
-    const problems = [
-      ...election.holders.problems(isStarting || own.some(({ code }) => code === 'vip-taken'), nowMs),
-      ...own,
-    ]
+    const all = this.#others.of(ip, nowMs)
+    // Without its cable, this balancer hears neither VRRP nor the agent of the holder.
+    const isBlind =
+      election.report(nowMs).role === 'fault' &&
+      all.some(({ node, isFresh }) => !isFresh && this.#others.isMember(node))
+    const mayBeHeld = isStarting || isBlind || own.some(({ code }) => code === 'vip-taken')
+    const problems = [...election.holders.problems(mayBeHeld, nowMs), ...own]
     const chosen = this.#deps.settings().failover.interface ?? undefined
     if (!address.isPlaced) problems.push({ code: 'vip-no-interface', ip, interface: chosen })
     const file = this.#foreign.ids.get(routerId)
     if (file !== undefined) problems.push({ code: 'vip-router-id-taken', ip, routerId, file })
     const [holder] = election.holders.names
-    const others = this.#others.of(ip, nowMs).filter(({ isFresh }) => isFresh)
+    const others = all.filter(({ isFresh }) => isFresh)
     for (const { node: balancer, isDeaf } of [{ ...this.#self, ...election.report(nowMs) }, ...others])
       if (isDeaf && holder !== undefined)
         problems.push({ code: 'vip-vrrp-blocked', ip, balancer, holder })
