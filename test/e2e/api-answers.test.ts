@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, test } from 'vitest'
+import { AddressTier } from '../../lab/harness/address-tier.ts'
 import { get } from '../../lab/harness/get.ts'
 import { open, send } from '../../lab/harness/keys.ts'
 import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
@@ -162,7 +163,19 @@ async function read(socket: string): Promise<void> {
   await ask(socket, 'GET /v1/history', { at: Date.now() })
 }
 
+/** A shared address needs a network of its own. */
+async function shareAddress(): Promise<void> {
+  await using tier = await AddressTier.lay({ balancers: 1 })
+  const { name, agent } = tier.addBalancer()
+  await eventually(
+    () => ask(agent.socket, 'GET /v1/addresses'),
+    ({ addresses }) => addresses[0]?.holders.length === 1,
+  )
+  await ask(agent.socket, 'POST /v1/move-address', { address: tier.address, to: name })
+}
+
 test('real agents answer each request with the fields of its schema, and with no others', async () => {
+  await shareAddress()
   await using tier = await Tier.open()
   const { lb, web } = await standUp(tier)
   // The changes come first, so that the later answers have something to tell.

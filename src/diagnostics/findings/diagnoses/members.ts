@@ -71,7 +71,8 @@ export const MEMBER_DIAGNOSES = {
       return say`${theMember(about)} failed${sinceStatus(about)}, its agent or host does not respond${checks}${probes}`
     },
     headline: NO_ANSWER,
-    cause: ({ name }) => say`The agent of ${name} is not heard, and its server gets no requests`,
+    cause: ({ name, server }) =>
+      say`The agent of ${name} is not heard${server === undefined ? '' : ', and its server gets no requests'}`,
     advice: checkTheHost,
   },
   'failed-served': {
