@@ -40,6 +40,7 @@ export function offerOf(
 ): Offer | undefined {
   const candidates = ranked(others)
   const { usefulness } = self
+  if (usefulness === 'down') return undefined // keepalived gives the address up at once
   if (usefulness === 'drained' || usefulness === 'leaving') {
     const good = candidates.filter(other => canReplace(other, self))
     const lastResort = isUrgent ? candidates.find(other => other.usefulness !== 'leaving') : undefined

@@ -38,7 +38,7 @@ export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
   },
   keepalived: killing('keepalived', 'keepalived killed', 1),
   'keepalived-parent': killing('keepalived-parent', "keepalived's parent killed", 1),
-  // The parent starts a new child at once, which may take the address back.
+  // The next keepalived may take the address back.
   'keepalived-child': killing('keepalived-child', "keepalived's child killed", 2),
   servers: {
     name: 'all servers unreachable',

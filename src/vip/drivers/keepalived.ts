@@ -220,7 +220,8 @@ export class Keepalived {
       this.#path(name),
     )
     // After a crash, another process can have the pid in such a file. Then keepalived would not start.
-    const script = 'rm -f "$2" "$3"; exec "$0" -n -l -G -P -f "$1" -p "$2" -r "$3"'
+    // With `-R`, keepalived ends with its child. A reload during its own wait for a new child would start two.
+    const script = 'rm -f "$2" "$3"; exec "$0" -n -l -G -P -R -f "$1" -p "$2" -r "$3"'
     const command = [
       '/bin/sh',
       '-c',

@@ -134,7 +134,11 @@ export async function forgetEndedConnections(ip: string): Promise<boolean> {
   const before = new Set((await list()).map(({ client }) => client))
   if (before.size === 0) return true
   await destroySockets(ip, 'time-wait')
-  return !(await list()).some(({ client }) => before.has(client))
+  const countLeft = async () => (await list()).filter(({ client }) => before.has(client)).length
+  const left = await countLeft()
+  if (left === 0) return true
+  await destroySockets(ip, 'time-wait') // `ss` misses sockets while others come and go
+  return left < before.size || (await countLeft()) === 0
 }
 
 /** Sends a reset to the clients that are left, so that those who only read do not wait for ever. */
