@@ -152,4 +152,5 @@ need_node
 need_packages
 need_modules
 need_build
+case $use in slow | bench) sh scripts/conda-parts.sh ;; esac
 exec "$@"

@@ -8,6 +8,7 @@ export type { ConfigWorld } from './drivers/world.ts'
 export { loadLastGood, saveLastGood } from './last-good.ts'
 export { type AgentConfig, type ConfigInput, loadConfig, withoutDefaults } from './load.ts'
 export { ConfigError } from './problems.ts'
+export type { ProviderSettings } from './providers.ts'
 export { facilityNumber } from './schema.ts'
 export { SETTINGS } from './settings.ts'
 export {

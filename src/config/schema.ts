@@ -17,6 +17,7 @@ import { balancer } from '../haproxy/config/schema.ts'
 import { hostPortOf, replicaNumber } from '../supervisor/index.ts'
 import { service, type ServiceSettings } from '../supervisor/schema.ts'
 import { cluster } from './cluster.ts'
+import { providers } from './providers.ts'
 
 /** The facilities that Serf knows, in the order of RFC 5424, section 6.2.1. */
 const FACILITIES = [
@@ -87,6 +88,9 @@ export const FileSchema = z.strictObject({
         'Send requests also to containers that others have started, as their labels say ([containers.md](containers.md)).',
       ),
   }).describe('The container engine, for services with an `image` and for `discover`.'),
+  providers: section(providers).describe(
+    "How to reach registries and engines. Only needed if the tool's own variables are not enough ([providers.md](providers.md)).",
+  ),
   balancer: balancer.optional().describe('Only on balancers: HAProxy, its frontends and its pools.'),
   acme: acme.describe(
     'The certificate authority for `tls.hosts` of a balancer ([https.md](https.md)).',

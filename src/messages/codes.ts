@@ -193,6 +193,13 @@ export type ListWarning = { readonly pool: string; readonly list: string } & (
       /** The number of servers in the last good list, which stays in force. */
       readonly kept: number
     }
+  /** The list is empty, or has lost over half of its servers. `kept` of those stay. `why` guesses the cause. */
+  | {
+      readonly code: 'list-shrunk'
+      readonly listed: number
+      readonly kept: number
+      readonly why: string | undefined
+    }
   /** `refused`: these entries have not become servers. `ignored`: they have no effect. */
   | { readonly code: 'list-refused' | 'list-ignored'; readonly entries: string }
 )

@@ -53,6 +53,9 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`no member announced it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} can be used`,
   listed: ({ list }) => say`listed in ${list}`,
+  'list-drains': ({ list, why }) => say`${list} ${why}`,
+  'list-lost': ({ list }) => say`${list} has lost it, perhaps by mistake; it stays while it answers`,
+  'list-lost-down': ({ list }) => say`${list} has lost it, and it has stopped answering`,
   'unlisted-waits':
     'no provider of its pool lists it; it stays a while, because no other server takes traffic yet',
   unlisted: ({ requests, lateMs }) =>
@@ -180,6 +183,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut. Add ring: true to balancer.pools.${pool}.from`,
   'list-unknown': ({ pool, list, problem, forMs, kept }) =>
     say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays in force, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
+  'list-shrunk': ({ pool, list, listed, kept, why }) =>
+    say`${list} has ${listed === 0 ? 'no server' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. It may have lost its data, so the pool keeps ${count(kept, 'former server')} while the checks pass${listed === 0 ? '' : ', for a minute'}`}`,
   'list-refused': ({ pool, list, entries }) =>
     say`pool ${pool} uses ${list} without some of its entries: ${entries}`,
   'list-ignored': ({ pool, list, entries }) =>

@@ -63,6 +63,8 @@ function decideByLiveness(server: Readonly<Server>, context: DecisionContext): D
   const isGone = server.wanted.agent === 'gone'
   if (liveness === 'alive' && !isGone) return decideAlive(server, context)
   if (liveness === 'unlisted') return decideUnlisted(server, context)
+  const list = server.wanted.source?.list
+  if (liveness === 'failed' && list !== undefined) return decideLostByList(server, context, list)
   if (context.newOwner !== undefined) return remove({ code: 'replaced', by: context.newOwner })
   if (liveness === 'withdrawn') return decideWithdrawn(server, context)
   const isLast = isServing(server) && context.othersServing === 0
@@ -119,6 +121,17 @@ function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Dec
   if (isLeaving || isDue || stayingServing > 0 || !isServing(server))
     return drainAndRemove(server, context, 'unlisted')
   return { ...keep('ready', { code: 'unlisted-waits' }), recheckAtMs: nowMs + UNLISTED_POLL_MS }
+}
+
+/** A registry can lose its data, or touch with a node. But after a break, a stranger may have the server's address. */
+function decideLostByList(server: Readonly<Server>, context: DecisionContext, list: string): Decision {
+  const { wanted, decision, isProven, downSinceMs, failedProbes } = server
+  const isSilent = failedProbes >= FAILED_PROBES_MAX
+  if (decision.isDead === true || isSilent || (isProven && downSinceMs !== undefined))
+    return { ...keep('maint', { code: 'list-lost-down', list }), isDead: true }
+  if (wanted.state === 'draining') return keep('drain', wanted.drain ?? { code: 'draining' })
+  if (waitsForProbe(server, context)) return keep('entering', { code: 'unproven' })
+  return keep('ready', { code: 'list-lost', list })
 }
 
 /**

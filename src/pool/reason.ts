@@ -72,6 +72,13 @@ type Cause =
    * - `unclaimed-unread`: the server is in HAProxy, and stays because the list has not been read yet
    */
   | { readonly code: 'listed' | 'unclaimed-unread'; readonly list: string }
+  /** The list has the server, but not for new requests. `why` follows the list's name in a sentence. */
+  | { readonly code: 'list-drains'; readonly list: string; readonly why: string }
+  /**
+   * The list has lost the server or its node, perhaps by mistake. It stays while it works.
+   * `list-lost-down`: it has stopped working, and stays out until the list has it again.
+   */
+  | { readonly code: 'list-lost' | 'list-lost-down'; readonly list: string }
   /** No provider of its pool has the server. It stays until another server takes traffic. */
   | { readonly code: 'unlisted-waits' }
   /** Another member now has the server's address. */

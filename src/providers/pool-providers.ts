@@ -1,21 +1,20 @@
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import { type Clock, formatAddress, Listeners, type Log, messageOf, Scope } from '../base/index.ts'
+import { type Deps, formatAddress, Listeners, messageOf, Scope } from '../base/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
 import type { From } from '../pool/schema.ts'
 import type { JsonFile } from './drivers/json-file.ts'
-import type { PoolContext, Provider, ServerList, StartProvider } from './provider.ts'
+import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
 
 /** Starts the provider for each key of `from`. The compiler asks for a line for each key. */
 export type Starters = {
   readonly [Name in Exclude<keyof From, 'ring'>]: StartProvider<NonNullable<From[Name]>>
 }
 
-export interface PoolProvidersDeps extends Pick<PoolContext, 'distrustOf'> {
-  readonly clock: Clock
-  readonly log: Log
+export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'> {
+  readonly access: RegistryAccess
   readonly starters: Starters
   /** Keeps the last lists for the next agent. */
   readonly file: JsonFile
@@ -53,7 +52,10 @@ const SavedServers = z.array(
     port: z.number(),
     weight: z.number(),
     state: z.enum(['ready', 'draining']),
-    liveness: z.literal('alive'),
+    drain: z
+      .object({ code: z.literal('list-drains'), list: z.string(), why: z.string() })
+      .exactOptional(),
+    liveness: z.enum(['alive', 'failed']),
     source: z.object({ provider: z.string(), list: z.string() }),
   }),
 )
@@ -145,7 +147,7 @@ export class PoolProviders implements AsyncDisposable {
   }
 
   async #start(wish: Wish): Promise<Running> {
-    const { clock, log, starters, distrustOf } = this.#deps
+    const { clock, random, log, starters, distrustOf, access } = this.#deps
     const { pool, name, from, port, usesTls } = wish
     const lastServers = this.#saved.filter(
       server => server.pool === pool && server.source?.provider === name,
@@ -154,7 +156,7 @@ export class PoolProviders implements AsyncDisposable {
     const start = starters[name as keyof Starters] as StartProvider<unknown>
     const provider = await start(
       from,
-      { clock, log, pool, port, usesTls, lastServers, distrustOf },
+      { clock, random, log, ...access, pool, port, usesTls, lastServers, distrustOf },
       scope,
     )
     const last = { servers: lastServers }

@@ -1,8 +1,10 @@
 /** The interface between a balancer and the places where it finds servers. docs/providers.md says how to add one. */
-import type { Clock, Log, Scope } from '../base/index.ts'
+import type { Deps, Scope } from '../base/index.ts'
+import type { ProviderSettings } from '../config/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import type { MemberStates, NamedServer, Source, WantedServer } from '../pool/index.ts'
+import type { Workload } from './registry.ts'
 import type { RouteClaim } from './routes/route-group.ts'
 
 /**
@@ -25,6 +27,8 @@ export interface Provider {
   doubt?(server: NamedServer): void
   /** The host names and paths that its servers ask for. The balancer decides which they get. */
   readonly routes?: RouteSource
+  /** Only if an engine runs its servers. The pool's `scale` then sets their number. */
+  readonly workload?: Workload | undefined
 }
 
 /** A whole list, or why there is none. An error is never an empty list. */
@@ -67,10 +71,18 @@ export interface RouteSource {
  */
 export type StartProvider<T> = (from: T, context: PoolContext, scope: Scope) => Promise<Provider>
 
+/** The things that tell how to reach a registry. */
+export interface RegistryAccess {
+  /** The section `providers`. It beats `env`. */
+  readonly settings: ProviderSettings
+  /** The agent's variables. Empty ones are left out. */
+  readonly env: Readonly<Record<string, string | undefined>>
+  /** The setting `docker.socket`. */
+  readonly dockerSocket: string
+}
+
 /** The things that the provider of one pool can use. */
-export interface PoolContext {
-  readonly clock: Clock
-  readonly log: Log
+export interface PoolContext extends Deps, RegistryAccess {
   readonly pool: string
   /** The port of servers that name none. */
   readonly port: number

@@ -4,7 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { fakeWorld } from '../../test/support/fake-world.ts'
-import { Scope, silentLog, systemClock } from '../base/index.ts'
+import { NO_ACCESS } from '../../test/support/provider-conformance.ts'
+import { Scope, silentLog, systemClock, systemRandom } from '../base/index.ts'
 import { loadConfig } from '../config/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import { toSentence } from '../messages/index.ts'
@@ -47,6 +48,8 @@ async function run(from: object | undefined, members: readonly WantedServer[] = 
   const deps = {
     clock: systemClock,
     log: silentLog,
+    random: systemRandom,
+    access: NO_ACCESS,
     starters: STARTERS,
     file: new JsonFile(join(directory, 'lists.json')),
     distrustOf: () => undefined,

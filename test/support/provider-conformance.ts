@@ -1,9 +1,18 @@
 /** The tests that every provider must pass, against its real source. */
 import { expect, test } from 'vitest'
 import { until } from '../../lab/harness/wait.ts'
-import { formatAddress, Scope } from '../../src/base/index.ts'
+import { formatAddress, Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
 import { refusalOf, type WantedServer } from '../../src/pool/index.ts'
-import type { Listing, Provider } from '../../src/providers/index.ts'
+import type { Listing, PoolContext, Provider, RegistryAccess } from '../../src/providers/provider.ts'
+
+export const NO_ACCESS: RegistryAccess = { settings: {}, env: {}, dockerSocket: '/nowhere' }
+
+/** Returns the context for a provider of pool `web`. */
+export function poolContext(more: Partial<PoolContext> = {}): PoolContext {
+  const deps = { clock: systemClock, random: systemRandom, log: silentLog }
+  const pool = { pool: 'web', port: 3000, lastServers: [], usesTls: false }
+  return { ...deps, ...NO_ACCESS, ...pool, distrustOf: () => undefined, ...more }
+}
 
 /** A provider, and a way to change its source. All servers are in pool `web`. */
 export interface ProviderRig {

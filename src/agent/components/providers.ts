@@ -1,7 +1,14 @@
 import { join } from 'node:path'
 import { componentLog } from '../../base/index.ts'
-import { distrustOf, systemWorld } from '../../config/index.ts'
-import { GossipProvider, JsonFile, type Provider, Providers, STARTERS } from '../../providers/index.ts'
+import { type AgentConfig, distrustOf, systemWorld } from '../../config/index.ts'
+import {
+  GossipProvider,
+  JsonFile,
+  type Provider,
+  Providers,
+  type RegistryAccess,
+  STARTERS,
+} from '../../providers/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -20,10 +27,17 @@ export async function startProviders(
   const services = () => supervisor.services().map(({ spec }) => spec)
   const deps = {
     clock,
+    random: node.random,
     log,
+    access: registryAccessOf(config),
     starters: STARTERS,
     file: new JsonFile(join(config.state_dir, 'lists.json')),
     distrustOf: (path: string) => distrustOf(path, services(), systemWorld),
   }
   return await Providers.start([members, ...others], deps, scope)
+}
+
+export function registryAccessOf({ providers, docker }: AgentConfig): RegistryAccess {
+  const env = Object.fromEntries(Object.entries(process.env).filter(([, value]) => value !== ''))
+  return { settings: providers, env, dockerSocket: docker.socket }
 }

@@ -286,6 +286,7 @@ export const NODE_RULES: readonly Rule[] = [
 /** Rules for the lists from which a pool takes servers. */
 export const LIST_RULES: readonly Rule[] = [
   ['list-unknown', hasWarning('list-unknown')],
+  ['list-shrunk', hasWarning('list-shrunk')],
   ['list-refused', hasWarning('list-refused')],
   ['list-ignored', hasWarning('list-ignored')],
 ]

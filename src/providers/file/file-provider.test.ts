@@ -13,10 +13,10 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { until } from '../../../lab/harness/wait.ts'
 import { VirtualClock } from '../../../lab/simulator/index.ts'
-import { providerConformance } from '../../../test/support/provider-conformance.ts'
+import { poolContext, providerConformance } from '../../../test/support/provider-conformance.ts'
 import { formatAddress, Scope, silentLog, systemClock } from '../../base/index.ts'
 import type { PoolContext, Provider } from '../provider.ts'
-import { HostAddresses } from './drivers/host-addresses.ts'
+import { HostAddresses } from '../drivers/host-addresses.ts'
 import { startFileProvider } from './file-provider.ts'
 
 function directoryIn(scope: Scope): string {
@@ -26,16 +26,7 @@ function directoryIn(scope: Scope): string {
 }
 
 function start(path: string, scope: Scope, more: Partial<PoolContext> = {}): Promise<Provider> {
-  const context = {
-    clock: systemClock,
-    log: silentLog,
-    pool: 'web',
-    port: 3000,
-    lastServers: [],
-    usesTls: false,
-    distrustOf: () => undefined,
-  }
-  return startFileProvider(path, { ...context, ...more }, scope)
+  return startFileProvider(path, poolContext(more), scope)
 }
 
 function write(path: string, ...targets: string[]): void {

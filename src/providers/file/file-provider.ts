@@ -13,7 +13,7 @@ import {
 import type { Cause } from '../../haproxy/index.ts'
 import { SERVER_NAME, type Source, type WantedServer } from '../../pool/index.ts'
 import type { Listing, PoolContext, Provider } from '../provider.ts'
-import { HostAddresses } from './drivers/host-addresses.ts'
+import { HostAddresses } from '../drivers/host-addresses.ts'
 import { readTargets, type Target, type Targets } from './targets.ts'
 
 /**

@@ -1,6 +1,7 @@
 /** Reads the JSON of Prometheus's `file_sd`: `[{ "targets": ["10.0.0.1:3000"], "labels": { … } }]`. Pure. */
 import { isIP } from 'node:net'
 import { ipFromBytes, ipToBytes, parseHostPort } from '../../base/index.ts'
+import { ENTRIES_MAX, HOST_NAME } from '../entries.ts'
 
 export interface Target {
   /** An IP address in its shortest form, or a host name in lower case. */
@@ -23,12 +24,8 @@ interface Group {
   readonly labels?: Readonly<Record<string, unknown>> | null
 }
 
-/** A pool has at most as many slots. */
-const TARGETS_MAX = 10_000
 const QUOTED_CHARS_MAX = 80
 const EXAMPLE = '[{ "targets": ["10.0.0.1:3000"] }]'
-/** The last part is no number. Otherwise the resolver would read `10.1` as 10.0.0.1. */
-const HOST_NAME = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*(?!(?:\d+|0x[\da-f]*)\.?$)\w[\w-]{0,62}\.?$/
 
 /**
  * @param defaultPort for targets without a port
@@ -67,7 +64,7 @@ function groupsIn(text: string): Group[] | string {
     if (problem !== undefined) return `its entry ${index + 1} ${problem}; write ${EXAMPLE}`
   }
   const count = (groups as Group[]).reduce((sum, { targets }) => sum + (targets?.length ?? 0), 0)
-  return count > TARGETS_MAX ? `it has ${count} targets, more than ${TARGETS_MAX}` : groups
+  return count > ENTRIES_MAX ? `it has ${count} targets, more than ${ENTRIES_MAX}` : groups
 }
 
 function parseJson(text: string): unknown {

@@ -31,6 +31,11 @@ export const POOL_DIAGNOSES = {
     sentence: warningSentence,
     headline: ofPool(has('no usable list of servers')),
   },
+  'list-shrunk': {
+    severity: 'wrong',
+    sentence: warningSentence,
+    headline: ofPool(has('lost servers in its list')),
+  },
   'list-refused': {
     severity: 'wrong',
     sentence: warningSentence,

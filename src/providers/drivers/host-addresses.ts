@@ -1,6 +1,6 @@
 import { lookup } from 'node:dns/promises'
 import { isIPv4 } from 'node:net'
-import { type Clock, JobQueue } from '../../../base/index.ts'
+import { type Clock, JobQueue } from '../../base/index.ts'
 
 /** The system's resolver tells no TTL. */
 const REFRESH_MS = 30_000

@@ -1,0 +1,21 @@
+#!/bin/sh
+# sh scripts/conda-parts.sh
+#
+# Brings the registries and engines that Debian does not have from conda-forge, into node_modules/.cache/conda (1 GB).
+# The slow suite and the benchmark use them. Without micromamba it says what to do, and is no failure.
+set -eu
+cd "$(dirname "$0")/.."
+
+parts='consul=1.7.3 nomad=1.11.3 kubernetes-server=1.34.3 kubernetes-client=1.34.3 traefik=3.7.1'
+prefix=$PWD/node_modules/.cache/conda
+
+[ "$(cat "$prefix/parts" 2>/dev/null)" != "$parts" ] || exit 0
+if ! command -v micromamba >/dev/null; then
+  echo "muster: micromamba is missing (mamba.readthedocs.io). Install it, or put these into PATH: $parts" >&2
+  exit 0
+fi
+echo "muster: installing $parts from conda-forge" >&2
+rm -rf "$prefix"
+# shellcheck disable=SC2086 # $parts is several words
+micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge $parts >&2
+echo "$parts" >"$prefix/parts"

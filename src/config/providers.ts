@@ -1,0 +1,75 @@
+/** The section `providers`: how to reach registries and engines. Each setting beats the variable of its tool. */
+import type * as z from 'zod'
+import { conflict, line, listOf, path, settings } from '../base/schema.ts'
+
+const ADDRESSES_MAX = 16
+
+const addresses = (description: string) =>
+  listOf(
+    'takes an address',
+    line
+      .min(1, 'must not be empty')
+      .refine(text => !text.includes('@'), 'must not have a user or a password in it'),
+  )
+    .refine(
+      all => all.length >= 1 && all.length <= ADDRESSES_MAX,
+      `takes 1 to ${ADDRESSES_MAX} addresses`,
+    )
+    .optional()
+    .describe(description)
+
+const tls = {
+  ca_file: path
+    .optional()
+    .describe("The authority that has signed its certificate. Default: Node's list."),
+  cert_file: path.optional().describe('A client certificate.'),
+  key_file: path.optional().describe('The key of the client certificate.'),
+  server_name: line
+    .min(1, 'must not be empty')
+    .optional()
+    .describe('The name in its certificate. Default: the host of the address.'),
+}
+
+const tokenFile = path.optional().describe('A file with the token. It is read for each request.')
+
+function connection<T extends z.ZodRawShape>(address: string, more: T) {
+  return settings({ address: addresses(address), ...more, ...tls })
+    .superRefine((given, context) => {
+      if ('cert_file' in given !== 'key_file' in given)
+        context.issues.push(conflict([], 'cert_file and key_file need each other'))
+    })
+    .optional()
+}
+
+export const providers = {
+  consul: connection('One or several, such as `10.0.0.8:8500` or `https://consul.example.org`.', {
+    token_file: tokenFile,
+  }).describe('Default: `CONSUL_HTTP_ADDR` and the other variables of Consul.'),
+
+  nomad: connection('One or several, such as `10.0.0.8:4646`.', {
+    token_file: tokenFile,
+  }).describe('Default: `NOMAD_ADDR` and the other variables of Nomad.'),
+
+  kubernetes: connection('The API servers, such as `https://10.0.0.8:6443`.', {
+    token_file: tokenFile,
+  }).describe('Default: `KUBECONFIG`, the service account of the pod, or `~/.kube/config`.'),
+
+  swarm: connection(
+    'The managers, such as `unix:///var/run/docker.sock` or `tcp://10.0.0.8:2376`.',
+    {},
+  ).describe('Default: `DOCKER_HOST` and the other variables of Docker, or `docker.socket`.'),
+
+  etcd: connection('One or several, such as `10.0.0.8:2379`.', {}).describe(
+    'Default: `ETCDCTL_ENDPOINTS` and the other variables of etcdctl.',
+  ),
+
+  zookeeper: connection('One or several, such as `10.0.0.8:2181`.', {}).describe(
+    'Default: `127.0.0.1:2181`.',
+  ),
+
+  dns: settings({ address: addresses('Name servers, such as `10.0.0.2` or `127.0.0.1:8600`.') })
+    .optional()
+    .describe('Default: `/etc/resolv.conf`.'),
+}
+
+export type ProviderSettings = z.output<z.ZodObject<typeof providers>>

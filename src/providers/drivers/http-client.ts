@@ -1,0 +1,239 @@
+/** HTTP for all registries: several addresses, TLS, a deadline for each wait, and a limit for each answer. */
+import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest } from 'node:http'
+import type * as z from 'zod'
+import { type Clock, formatAge, messageOf } from '../../base/index.ts'
+import { quoteLine } from '../../messages/index.ts'
+import { type Connection, type Endpoint, networkProblem, tlsOptionsOf } from './connection.ts'
+
+/** Consul's answer for 5,000 instances has about 10 MiB. */
+const ANSWER_BYTES_MAX = 32 * 2 ** 20
+const ERROR_BYTES_MAX = 16 * 2 ** 10
+const ANSWER_MS_MAX = 10_000
+/** With dropped packets, the next address is tried after this time. */
+const CONNECT_MS_MAX = 3_000
+/** Finds a cut cable during a long poll, after about 15 s. */
+const KEEP_ALIVE_MS = 5_000
+
+export interface HttpRequest {
+  /** Default: `GET`. */
+  readonly method?: string
+  /** Begins with a slash. The caller encodes the names in it. */
+  readonly path: string
+  readonly query?: Readonly<Record<string, string | number | readonly string[] | undefined>>
+  /** Is sent as JSON. */
+  readonly body?: unknown
+  /** With names in lower case. */
+  readonly headers?: Readonly<Record<string, string>>
+  /** For the whole answer, also for a stream. Default: 10 s. */
+  readonly timeoutMs?: number
+  readonly signal: AbortSignal
+}
+
+/** The registry has answered with a status of 300 or more. Redirects are not followed, because of the token. */
+export class StatusError extends Error {
+  readonly status: number
+  /** The first bytes of the body. */
+  readonly body: string
+
+  constructor(endpoint: string, status: number, body: string) {
+    const words = quoteLine(messageIn(body))
+    super(`${endpoint} answers ${status}${words === undefined ? '' : `: ${words}`}`)
+    this.status = status
+    this.body = body
+  }
+}
+
+/**
+ * A client for one registry. After a failure of the network, garbage, or a status of 500 or more, the next
+ * request goes to the next address. Each message of an error is a part of a sentence for the operator.
+ */
+export class HttpClient {
+  readonly #clock: Clock
+  readonly #connect: () => Promise<Connection>
+  #turn = 0
+
+  /** @param connect is called for each request, so that it can read a new token or certificate */
+  constructor(clock: Clock, connect: () => Promise<Connection>) {
+    this.#clock = clock
+    this.#connect = connect
+  }
+
+  /** Sends a request, and checks its JSON. An empty body is `undefined`. @throws StatusError, or an Error */
+  async ask<T>(
+    request: HttpRequest,
+    schema: z.ZodType<T>,
+  ): Promise<{ readonly value: T; readonly headers: IncomingHttpHeaders }> {
+    using exchange = await this.#open(request)
+    try {
+      const { answer, endpoint } = exchange
+      const { text, isWhole } = await readUpTo(answer, ANSWER_BYTES_MAX)
+      if (!isWhole) throw tooLong(endpoint)
+      return { value: parse(text, schema, endpoint), headers: answer.headers }
+    } catch (failure) {
+      throw exchange.failed(failure)
+    }
+  }
+
+  /** Like `ask`, for an answer with one JSON document in each line. Yields all documents that have come together. */
+  async *watch<T>(request: HttpRequest, schema: z.ZodType<T>): AsyncGenerator<T[]> {
+    using exchange = await this.#open(request)
+    try {
+      const { answer, endpoint } = exchange
+      const parseAll = (lines: string[]) =>
+        lines.filter(line => line.trim() !== '').map(line => parse(line, schema, endpoint))
+      let rest = ''
+      for await (const chunk of answer.setEncoding('utf8') as AsyncIterable<string>) {
+        const lines = chunk.split('\n')
+        lines[0] = rest + lines[0]
+        rest = lines.pop() ?? ''
+        if (rest.length > ANSWER_BYTES_MAX) throw tooLong(endpoint)
+        if (lines.length > 0) yield parseAll(lines)
+      }
+      if (rest.trim() !== '') yield parseAll([rest])
+    } catch (failure) {
+      throw exchange.failed(failure)
+    }
+  }
+
+  /** Sends the next request to the next address. Call it after an error inside a good answer. */
+  useNextAddress(): void {
+    this.#turn++
+  }
+
+  /** An address that takes no connection has got nothing. So the others are tried at once. */
+  async #open(request: HttpRequest) {
+    const connection = await this.#connect()
+    for (let left = connection.endpoints.length; ; left--) {
+      try {
+        return await this.#exchange(connection, request)
+      } catch (failure) {
+        if (left <= 1 || !(failure instanceof NotConnectedError)) throw failure
+      }
+    }
+  }
+
+  async #exchange(connection: Connection, request: HttpRequest) {
+    const { signal, timeoutMs = ANSWER_MS_MAX } = request
+    signal.throwIfAborted()
+    const turn = this.#turn
+    const target = connection.endpoints[turn % connection.endpoints.length] as Endpoint
+    const endpoint = target.name
+    const sent = await send(target, connection, request)
+    let isConnected = false
+    let lateMs: number | undefined
+    const giveUpAfter = (ms: number) =>
+      this.#clock.after(ms, () => {
+        lateMs = ms
+        sent.destroy()
+      })
+    const [connecting, answering] = [giveUpAfter(CONNECT_MS_MAX), giveUpAfter(timeoutMs)]
+    const abort = () => void sent.destroy()
+    const close = () => {
+      connecting.cancel()
+      answering.cancel()
+      signal.removeEventListener('abort', abort)
+      sent.destroy()
+    }
+    const failed = (failure: unknown): unknown => {
+      if (signal.aborted) return signal.reason
+      if (failure instanceof StatusError && failure.status < 500) return failure
+      if (this.#turn === turn) this.#turn++
+      if (failure instanceof StatusError || failure instanceof GarbageError) return failure
+      const problem =
+        lateMs === undefined ? networkProblem(failure) : `has not answered within ${formatAge(lateMs)}`
+      const Kind = isConnected ? Error : NotConnectedError
+      return new Kind(`${endpoint} ${problem}`, { cause: failure })
+    }
+    signal.addEventListener('abort', abort)
+    if (signal.aborted) abort()
+    sent.once('socket', socket =>
+      socket.once('connect', () => {
+        isConnected = true
+        connecting.cancel()
+        socket.setKeepAlive(true, KEEP_ALIVE_MS)
+      }),
+    )
+    try {
+      const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+        sent.on('error', reject).once('response', resolve)
+      })
+      answer.on('error', () => undefined) // the reader gets the error, too
+      const { statusCode = 0 } = answer
+      if (statusCode >= 300)
+        throw new StatusError(endpoint, statusCode, (await readUpTo(answer, ERROR_BYTES_MAX)).text)
+      return { answer, endpoint, failed, [Symbol.dispose]: close }
+    } catch (failure) {
+      close()
+      throw failed(failure)
+    }
+  }
+}
+
+class NotConnectedError extends Error {}
+class GarbageError extends Error {}
+
+async function send(endpoint: Endpoint, connection: Connection, request: HttpRequest) {
+  const { method = 'GET', path, query = {}, body } = request
+  const parameters = new URLSearchParams(
+    Object.entries(query).flatMap(([key, values]) =>
+      [values ?? []].flat().map((value): [string, string] => [key, String(value)]),
+    ),
+  ).toString()
+  const content = body === undefined ? undefined : JSON.stringify(body)
+  const options = {
+    ...endpoint.socket,
+    method,
+    path: `${endpoint.prefix}${path}${parameters === '' ? '' : '?'}${parameters}`,
+    headers: {
+      ...(content !== undefined && { 'content-type': 'application/json' }),
+      ...connection.headers,
+      ...request.headers,
+    },
+    agent: false,
+  }
+  if (!endpoint.usesTls) return plainRequest(options).end(content)
+  const https = await import('node:https')
+  try {
+    return https.request({ ...options, ...tlsOptionsOf(connection) }).end(content)
+  } catch (failure) {
+    throw new Error(`the files for TLS cannot be used: ${messageOf(failure)}`, { cause: failure })
+  }
+}
+
+async function readUpTo(answer: IncomingMessage, bytesMax: number) {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of answer as AsyncIterable<Buffer>) {
+    bytes += chunk.length
+    if (bytes > bytesMax) return { text: chunks[0]?.toString() ?? '', isWhole: false }
+    chunks.push(chunk)
+  }
+  return { text: Buffer.concat(chunks).toString(), isWhole: true }
+}
+
+function tooLong(endpoint: string): Error {
+  return new GarbageError(`${endpoint} answers more than ${ANSWER_BYTES_MAX / 2 ** 20} MiB`)
+}
+
+function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
+  let json: unknown
+  try {
+    json = text.trim() === '' ? undefined : JSON.parse(text)
+  } catch {
+    throw new GarbageError(`${endpoint} answers no JSON, but ${quoteLine(text.slice(0, 200))}`)
+  }
+  const parsed = schema.safeParse(json)
+  if (parsed.success) return parsed.data
+  const place = quoteLine(parsed.error.issues[0]?.path.join('.'))
+  throw new GarbageError(`${endpoint} answers JSON of another form${place ? `, at ${place}` : ''}`)
+}
+
+/** Kubernetes, Docker and etcd put their words into JSON. */
+function messageIn(body: string): string {
+  try {
+    const { message, error } = JSON.parse(body) as { message?: unknown; error?: unknown }
+    return [message, error].find(words => typeof words === 'string') ?? body
+  } catch {
+    return body
+  }
+}

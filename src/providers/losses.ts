@@ -1,0 +1,63 @@
+import { formatAddress } from '../base/index.ts'
+import type { WantedServer } from '../pool/index.ts'
+
+/** Leases that were cut at one moment expire within this time. */
+const TOGETHER_MS = 10_000
+/** Agents of Consul register again within this time, after their servers have lost the data. */
+const KEPT_MS = 60_000
+
+/**
+ * Keeps servers that a list may have lost by mistake. Consul, etcd, Nomad and Kubernetes all answer with an empty
+ * list after a loss of data. So if a list has shrunk to less than half, its lost servers stay for 60 s, and for as
+ * long as it is empty. They stay as `failed`: HAProxy's checks decide. A server that was draining never stays. Pure.
+ */
+export class Losses {
+  /** The servers that the last list had, and that did not drain. */
+  #listed = new Map<string, WantedServer>()
+  readonly #kept = new Map<string, { readonly server: WantedServer; readonly sinceMs: number }>()
+  /** The servers that have just gone without a drain, with the time. */
+  readonly #gone = new Map<string, number>()
+
+  /** @param lastServers those of the agent's last list */
+  constructor(lastServers: readonly WantedServer[]) {
+    this.#listed = byAddress(lastServers)
+  }
+
+  /** Takes a list. @returns the servers that must stay, although the list lacks them */
+  observe(servers: readonly WantedServer[], nowMs: number): WantedServer[] {
+    const addresses = new Set(servers.map(formatAddress))
+    const lost = [...this.#listed].filter(([address]) => !addresses.has(address))
+    this.#listed = byAddress(servers)
+    for (const [address] of lost) this.#gone.set(address, nowMs)
+    for (const [address, atMs] of this.#gone)
+      if (addresses.has(address) || nowMs - atMs >= TOGETHER_MS) this.#gone.delete(address)
+    const missing = new Set([...this.#gone.keys(), ...this.#kept.keys()])
+    const missingCount = [...missing].filter(address => !addresses.has(address)).length
+    // With as many servers as are missing, half of the pool is there, or new servers have replaced the old ones.
+    if (this.#listed.size >= missingCount) this.#kept.clear()
+    else
+      for (const [address, server] of lost)
+        this.#kept.set(address, { server: { ...server, liveness: 'failed' }, sinceMs: nowMs })
+    for (const [address, { sinceMs }] of this.#kept)
+      if (addresses.has(address) || (this.#listed.size > 0 && nowMs - sinceMs >= KEPT_MS))
+        this.#kept.delete(address)
+    return [...this.#kept.values()].map(({ server }) => server)
+  }
+
+  /** Gives up a server that is kept. @returns whether it was kept */
+  forget(address: string): boolean {
+    return this.#kept.delete(address)
+  }
+
+  /** Gives up all servers, because the engine wants none. */
+  clear(): void {
+    this.#listed.clear()
+    this.#kept.clear()
+    this.#gone.clear()
+  }
+}
+
+function byAddress(servers: readonly WantedServer[]): Map<string, WantedServer> {
+  const working = servers.filter(({ state }) => state !== 'draining')
+  return new Map(working.map(server => [formatAddress(server), server]))
+}
