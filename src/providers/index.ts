@@ -4,11 +4,15 @@
  * of one balancer. `routes/` decides which host names they get. Each other folder is one provider.
  */
 import type { Starters } from './pool-providers.ts'
+import type { Registrars } from './registrar.ts'
 
 /** The providers that a pool can name in `from`. Each is loaded only if it is used. */
 export const STARTERS: Starters = {
   file: async (...args) => (await import('./file/file-provider.ts')).startFileProvider(...args),
 }
+
+/** The registries that a service can name in `register`. Each is loaded only if it is used. */
+export const REGISTRARS: Registrars = {}
 
 export { type ContainerWatcher, watchContainers } from './docker/container-watcher.ts'
 export { DockerProvider } from './docker/docker-provider.ts'
