@@ -1,0 +1,32 @@
+/** Files for a registry that speaks TLS and asks for a client certificate. */
+import { join } from 'node:path'
+import type { Tier } from './tier.ts'
+
+/** The keys are those of the section `providers`. */
+export interface CertificateFiles {
+  readonly ca_file: string
+  readonly cert_file: string
+  readonly key_file: string
+}
+
+/**
+ * Makes an authority, and one certificate of it that both a server and a client can use.
+ * @param subject such as `/CN=muster`
+ */
+export async function makeCertificate(
+  tier: Tier,
+  ips: readonly string[],
+  subject = '/O=muster',
+): Promise<CertificateFiles> {
+  const path = (name: string) => join(tier.directory, `${subject.replaceAll(/\W/g, '')}-${name}.pem`)
+  const files = { ca_file: path('ca'), cert_file: path('cert'), key_file: path('key') }
+  const make = 'openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1'.split(' ')
+  await tier.exec(...make, '-subj', '/CN=authority', '-keyout', path('ca-key'), '-out', files.ca_file)
+  await tier.exec(
+    ...make,
+    ...['-subj', subject, '-keyout', files.key_file, '-out', files.cert_file],
+    ...['-CA', files.ca_file, '-CAkey', path('ca-key'), '-addext', 'basicConstraints=CA:FALSE'],
+    ...['-addext', `subjectAltName=${ips.map(ip => `IP:${ip}`).join()}`],
+  )
+  return files
+}
