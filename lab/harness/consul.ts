@@ -1,0 +1,113 @@
+/** A real Consul agent on a host of a tier. */
+import { mkdtempSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { condaProgram } from './conda.ts'
+import type { TestProcess } from './test-process.ts'
+import type { Tier } from './tier.ts'
+import { eventually } from './wait.ts'
+
+const PORT = 8500
+/** Has all rights, if the agent has ACLs. */
+const ROOT_TOKEN = 'root-token'
+
+interface ConsulOptions {
+  /** Default: 100. */
+  readonly host?: number
+  /** Denies everything to those without a token. */
+  readonly hasAcls?: boolean
+  /** Makes it a client of this server. Default: it is the only server. */
+  readonly server?: Consul
+  /** More of Consul's configuration. */
+  readonly config?: { readonly ports?: object; readonly [key: string]: unknown }
+}
+
+export class Consul {
+  readonly ip: string
+  /** Of its HTTP API, as `ip:port`. */
+  readonly address: string
+  /** The name of its node. */
+  readonly name: string
+  readonly #tier: Tier
+  readonly #host: number
+  readonly #options: ConsulOptions
+  #process: TestProcess | undefined
+
+  private constructor(tier: Tier, options: ConsulOptions) {
+    this.#tier = tier
+    this.#options = options
+    this.#host = options.host ?? 100
+    this.ip = tier.ip(this.#host)
+    this.address = `${this.ip}:${PORT}`
+    this.name = `consul-${this.#host}`
+  }
+
+  /** Resolves when the agent's node is in the catalog. It ends with the tier. */
+  static async start(tier: Tier, options: ConsulOptions = {}): Promise<Consul> {
+    const consul = new Consul(tier, options)
+    await consul.startEmpty()
+    return consul
+  }
+
+  /** Starts the agent without data, also after `kill`. */
+  async startEmpty(): Promise<void> {
+    const { hasAcls = false, server, config = {} } = this.#options
+    const directory = mkdtempSync(join(this.#tier.directory, 'consul-'))
+    const tokens = { master: ROOT_TOKEN, agent: ROOT_TOKEN }
+    const whole = {
+      node_name: this.name,
+      data_dir: directory,
+      bind_addr: this.ip,
+      client_addr: this.ip,
+      disable_update_check: true,
+      log_level: 'warn',
+      ...(server === undefined
+        ? { server: true, bootstrap: true, performance: { raft_multiplier: 1 } }
+        : { retry_join: [server.ip], retry_interval: '1s' }),
+      ...(hasAcls && { acl: { enabled: true, default_policy: 'deny', tokens } }),
+      ...config,
+      ports: { http: PORT, dns: -1, serf_wan: -1, ...config.ports },
+    }
+    const file = join(directory, 'consul.json')
+    writeFileSync(file, JSON.stringify(whole))
+    const command = [condaProgram('consul'), 'agent', '-config-file', file]
+    const started = this.#tier.run(this.name, command, {}, this.#host)
+    this.#process = started
+    await eventually(
+      () => this.api<unknown[]>('GET', `health/node/${this.name}`),
+      checks => checks.length > 0,
+    ).catch((cause: Error) => {
+      throw new Error(`Consul has not started: ${cause.message}\n${started.output}`, { cause })
+    })
+  }
+
+  async kill(): Promise<void> {
+    await this.#tier.signal(this.name, 'KILL', this.#host)
+    await this.#process?.exited
+  }
+
+  /** Calls the API with all rights. @param path follows `/v1/`. @throws if the status is not 200 */
+  async api<T = unknown>(method: string, path: string, body?: object): Promise<T> {
+    const answer = await fetch(`http://${this.address}/v1/${path}`, {
+      method,
+      headers: { 'x-consul-token': ROOT_TOKEN, connection: 'close' },
+      ...(body !== undefined && { body: JSON.stringify(body) }),
+    })
+    const text = await answer.text()
+    if (!answer.ok) throw new Error(`${method} ${path}: ${answer.status} ${text}`)
+    return (text === '' ? undefined : JSON.parse(text)) as T
+  }
+
+  /** Runs Consul's own command with all rights, such as `catalog services`. @returns its output */
+  cli(...args: string[]): Promise<string> {
+    const env = [`CONSUL_HTTP_ADDR=${this.address}`, `CONSUL_HTTP_TOKEN=${ROOT_TOKEN}`]
+    return this.#tier.exec('env', ...env, condaProgram('consul'), ...args)
+  }
+
+  /** Makes a token. @param rules such as `service "web" { policy = "read" }` */
+  async token(rules: string): Promise<string> {
+    const Name = `policy-${crypto.randomUUID()}`
+    await this.api('PUT', 'acl/policy', { Name, Rules: rules })
+    const made = await this.api<{ SecretID: string }>('PUT', 'acl/token', { Policies: [{ Name }] })
+    return made.SecretID
+  }
+}
