@@ -91,8 +91,7 @@ test('status names both holders while the balancers are cut off from each other,
       () => tier.askOn(machine, 'status').catch(String),
       status => pattern.test(status),
     )
-  await tier.untilServing()
-  await untilStatus(web, /backup +ready/)
+  await tier.untilSteady()
   await tier.cutBalancers()
   for (const machine of [...tier.balancers, web])
     await untilStatus(machine, /has more than one holder.*\(harm: users\)\n.*lb-1 and lb-2 hold/)
@@ -101,4 +100,17 @@ test('status names both holders while the balancers are cut off from each other,
   const holder = await tier.untilHolder()
   await untilStatus(holder, /warning: lb-1 and lb-2 held/)
   expect(await tier.askOn(holder, 'history', tier.address)).toContain('lb-1 and lb-2 hold')
+})
+
+test('status names both holders if the balancers have never reached each other', async () => {
+  await using tier = await AddressTier.lay({})
+  await tier.machines.network.separate([1, 2])
+  tier.addBalancer()
+  tier.addBalancer()
+  tier.addServer()
+  for (const machine of tier.balancers)
+    await eventually(
+      () => tier.askOn(machine, 'status').catch(String),
+      status => /lb-1 and lb-2 hold/.test(status),
+    )
 })

@@ -51,7 +51,7 @@ export class AddressesWithRivals implements SharedAddresses, Disposable {
     this.checkMove = request => addresses.checkMove(request)
     this.move = request => addresses.move(request)
     this.#stopListening = deps.peers.answer(CLAIM_CALL, ({ balancer, ips }) => {
-      if (silentIn(addresses.status()).includes(balancer))
+      if (this.#silentIn(addresses.status()).includes(balancer))
         this.#claims.set(balancer, { ips, atMs: deps.clock.nowMs() })
       return undefined
     })
@@ -62,7 +62,7 @@ export class AddressesWithRivals implements SharedAddresses, Disposable {
     const { node, clock, serf, peers } = this.#deps
     if (clock.nowMs() - this.#sentAtMs < REPEAT_MS) return
     const held = this.#addresses.status().filter(({ holders }) => holders.includes(node))
-    const silent = silentIn(held).filter(name =>
+    const silent = (held.length === 0 ? [] : this.#silentIn(held)).filter(name =>
       serf.members().some(member => member.name === name && member.status === 'alive'),
     )
     for (const [name, { atMs }] of this.#claims)
@@ -103,17 +103,21 @@ export class AddressesWithRivals implements SharedAddresses, Disposable {
 
   #rivalsFor(address: AddressStatus): string[] {
     const { node, clock } = this.#deps
-    if (!address.holders.includes(node)) return []
-    return silentIn([address]).filter(name => {
+    if (this.#claims.size === 0 || !address.holders.includes(node)) return []
+    return this.#silentIn([address]).filter(name => {
       const claim = this.#claims.get(name)
       return claim?.ips.includes(address.ip) === true && clock.nowMs() - claim.atMs <= VALID_MS
     })
   }
-}
 
-function silentIn(addresses: readonly AddressStatus[]): string[] {
-  const silent = addresses.flatMap(({ balancers }) => balancers.filter(({ isSilent }) => isSilent))
-  return [...new Set(silent.map(({ name }) => name))]
+  /** If the cut came at the start, the other balancer has never answered. Then it is only among the problems. */
+  #silentIn(addresses: readonly AddressStatus[]): string[] {
+    const known = addresses.flatMap(({ balancers }) => balancers.filter(({ isSilent }) => isSilent))
+    const others = this.#addresses
+      .problems()
+      .flatMap(problem => (problem.code === 'vip-balancer-silent' ? problem.balancer : []))
+    return [...new Set([...known.map(({ name }) => name), ...others])]
+  }
 }
 
 function isTexts(json: unknown): json is readonly string[] {
