@@ -100,7 +100,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   manageAddresses(node, addresses)
   const deploys = await manageDeploys(node)
   const scaling = await scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
-  await callOrchestrators(node, { balancing, scaling, overrides })
+  await callOrchestrators(node, { balancing, scaling, overrides, providers })
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring })
   const overview = showReplicas(node, { overrides, scaling, scheduler })

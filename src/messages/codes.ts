@@ -214,6 +214,21 @@ export type OrchestratorWarning = {
   | { readonly code: 'scale-servers-missing'; readonly servers: number; readonly forMs: number }
 )
 
+/** A problem of a pool whose replicas an engine runs. `replicas` is the engine's number, and `wanted` is Muster's. */
+export type EngineWarning = { readonly pool: string } & (
+  | { readonly code: 'scale-engine-fails'; readonly problem: string }
+  | ({
+      readonly workload: string
+      readonly replicas: number
+      readonly wanted: number
+    } & /** `by` names another autoscaler, or a deployment. */
+    (
+      | { readonly code: 'scale-engine-taken' | 'scale-engine-waits'; readonly by: string }
+      | { readonly code: 'scale-engine-undone' }
+      | { readonly code: 'scale-engine-missing'; readonly servers: number; readonly forMs: number }
+    ))
+)
+
 /** Why some requests of a pool have ended early. */
 export interface RequestCause {
   readonly code:
@@ -235,6 +250,7 @@ export type Warning =
   | AddressProblem
   | GuestRefusal
   | ListWarning
+  | EngineWarning
   | OrchestratorWarning
   | SerfWarning
   | AddressWarning

@@ -202,6 +202,16 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
   'scale-command-failed': ({ pool, replicas, problem, caller }) =>
     say`balancer.pools.${pool}.scale.command has failed to set ${count(replicas, 'replica')} (${problem}); the servers that run stay in traffic, and ${caller} makes the next call`,
+  'scale-engine-fails': ({ pool, problem }) =>
+    say`this balancer cannot scale pool ${pool}: ${problem}. The servers that run stay in traffic`,
+  'scale-engine-taken': ({ pool, workload, by }) =>
+    say`Muster does not scale pool ${pool}, because ${by} sets the replicas of ${workload}. Remove that, or balancer.pools.${pool}.scale`,
+  'scale-engine-waits': ({ pool, workload, replicas, wanted, by }) =>
+    say`pool ${pool} should have ${count(wanted, 'replica')}, but ${workload} keeps ${replicas} until ${by} is over`,
+  'scale-engine-undone': ({ pool, workload, replicas }) =>
+    say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because somebody else has changed the number again after each of three calls. Take the number out of that tool's files, or remove balancer.pools.${pool}.scale`,
+  'scale-engine-missing': ({ pool, workload, replicas, servers, forMs }) =>
+    say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}; ask the engine why the replicas of ${workload} do not get ready`,
   'scale-servers-missing': ({ pool, replicas, servers, forMs, caller }) =>
     say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command; see whether the new servers start, and whether they join the pool`,
   'containers-unseen': ({ problem }) =>

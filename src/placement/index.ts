@@ -22,3 +22,4 @@ export {
   type Share,
   type World,
 } from './world.ts'
+export type { Workload, WorkloadState } from './workload.ts'

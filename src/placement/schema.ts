@@ -51,8 +51,9 @@ export const poolScale = settings({
   ),
   command: line
     .min(1)
+    .optional()
     .describe(
-      'A command line for `sh` that makes somebody else run `$SCALE_REPLICAS` servers in all. `$SCALE_POOL` is the name of the pool.',
+      'A command line for `sh` that makes somebody else run `$SCALE_REPLICAS` servers in all. `$SCALE_POOL` is the name of the pool. Not needed if `from` names Swarm, Nomad or Kubernetes.',
     ),
   timeout: duration
     .refine(ms => ms >= 1_000 && ms <= 3_600_000, 'takes 1s to 1h')

@@ -24,3 +24,8 @@ export const from = settings({
 })
 
 export type From = z.output<typeof from>
+
+/** Returns the keys of `from` whose engine runs the servers, and can change their number. */
+export function enginesIn(given: From | null | undefined): string[] {
+  return Object.keys(given ?? {}).filter(key => ['swarm', 'nomad', 'kubernetes'].includes(key))
+}

@@ -27,6 +27,8 @@ interface Wish {
   readonly from: unknown
   readonly port: number
   readonly usesTls: boolean
+  /** Its settings in the section `providers`. A change starts the provider again. */
+  readonly access: unknown
 }
 
 interface Running {
@@ -74,9 +76,11 @@ export class PoolProviders implements AsyncDisposable {
   /** The servers on disk. */
   #saved: readonly WantedServer[] = []
   #isStopped = false
+  #access: RegistryAccess
 
   constructor(deps: PoolProvidersDeps) {
     this.#deps = deps
+    this.#access = deps.access
     this.#changes = new Listeners('providers', deps.log)
   }
 
@@ -92,8 +96,9 @@ export class PoolProviders implements AsyncDisposable {
   }
 
   /** Starts the providers that are new in the settings, then stops those that are gone. Calls must not overlap. */
-  async configure({ pools }: BalancerSettings): Promise<void> {
-    this.#wishes = wishesIn(pools)
+  async configure({ pools }: BalancerSettings, settings = this.#access.settings): Promise<void> {
+    this.#access = { ...this.#access, settings }
+    this.#wishes = wishesIn(pools, settings)
     this.#poolsWithoutRing = new Set(
       Object.keys(pools).filter(pool => pools[pool]?.from?.ring === false),
     )
@@ -128,8 +133,10 @@ export class PoolProviders implements AsyncDisposable {
     return lists
   }
 
-  providers(): Provider[] {
-    return this.#running.map(({ provider }) => provider)
+  /** @param pool default: all pools */
+  providers(pool?: string): Provider[] {
+    const running = this.#running.filter(({ wish }) => (pool ?? wish.pool) === wish.pool)
+    return running.map(({ provider }) => provider)
   }
 
   warnings(): Warning[] {
@@ -147,7 +154,7 @@ export class PoolProviders implements AsyncDisposable {
   }
 
   async #start(wish: Wish): Promise<Running> {
-    const { clock, random, log, starters, distrustOf, access } = this.#deps
+    const { clock, random, log, starters, distrustOf } = this.#deps
     const { pool, name, from, port, usesTls } = wish
     const lastServers = this.#saved.filter(
       server => server.pool === pool && server.source?.provider === name,
@@ -156,7 +163,7 @@ export class PoolProviders implements AsyncDisposable {
     const start = starters[name as keyof Starters] as StartProvider<unknown>
     const provider = await start(
       from,
-      { clock, random, log, ...access, pool, port, usesTls, lastServers, distrustOf },
+      { clock, random, log, ...this.#access, pool, port, usesTls, lastServers, distrustOf },
       scope,
     )
     const last = { servers: lastServers }
@@ -222,11 +229,21 @@ export class PoolProviders implements AsyncDisposable {
   }
 }
 
-function wishesIn(pools: BalancerSettings['pools']): Wish[] {
+function wishesIn(
+  pools: BalancerSettings['pools'],
+  settings: Readonly<Record<string, unknown>>,
+): Wish[] {
   return Object.entries(pools).flatMap(([pool, { from, port, server_tls }]) =>
     Object.entries<unknown>(from ?? {})
       .filter(([name, value]) => name !== 'ring' && value !== undefined)
-      .map(([name, value]) => ({ pool, name, from: value, port, usesTls: Boolean(server_tls) })),
+      .map(([name, value]) => ({
+        pool,
+        name,
+        from: value,
+        port,
+        usesTls: Boolean(server_tls),
+        access: settings[name],
+      })),
   )
 }
 

@@ -4,6 +4,8 @@ import type { Warning } from '../messages/index.ts'
 import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '../pool/index.ts'
 import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
 import type { Provider, RingState, RouteSource } from './provider.ts'
+import type { ProviderSettings } from '../config/index.ts'
+import type { Workload } from '../placement/index.ts'
 
 /** The servers of all providers, and the facts that tell why others are missing. */
 export interface AllServers {
@@ -38,12 +40,20 @@ export class Providers {
     return providers
   }
 
-  /** Resolves when new providers have had their first look. Call `list` next, because this is not reported.
-   * Calls must not overlap. Never throws. */
-  async configure(settings: BalancerSettings): Promise<void> {
+  /**
+   * Resolves when new providers have had their first look. Call `list` next, because this is not reported.
+   * Calls must not overlap. Never throws.
+   * @param access the section `providers`. Default: it stays as it is
+   */
+  async configure(settings: BalancerSettings, access?: ProviderSettings): Promise<void> {
     for (const provider of this.#ofRing) provider.configure?.(settings)
-    await this.#ofPools.configure(settings)
+    await this.#ofPools.configure(settings, access)
     for (const provider of this.#ofPools.providers()) provider.configure?.(settings)
+  }
+
+  /** Returns the workload of a pool whose servers an engine runs. */
+  workloadOf(pool: string): Workload | undefined {
+    return this.#ofPools.providers(pool).find(({ workload }) => workload !== undefined)?.workload
   }
 
   /** Reports that `list` may have changed. @returns a function that ends the reports */

@@ -1,4 +1,7 @@
 /** The part that differs between registries and engines. `registry-provider.ts` makes a provider of it. */
+import type { Workload } from '../placement/index.ts'
+
+export type { Workload, WorkloadState } from '../placement/index.ts'
 
 /** Follows the servers of one pool in a registry. */
 export interface Registry {
@@ -48,23 +51,4 @@ export interface Entry {
   readonly state: 'ready' | 'draining' | 'lost'
   /** Follows the name of the list in a sentence about a server that drains, such as `has it in maintenance`. */
   readonly why?: string | undefined
-}
-
-/** The thing in an engine that has replicas: a service of Swarm, a group of Nomad, a deployment of Kubernetes. */
-export interface Workload {
-  /** @throws as `Registry.watch` */
-  observe(signal: AbortSignal): Promise<WorkloadState>
-  /** Sets the number, and does not wait for the replicas. @throws as `Registry.watch` */
-  scaleTo(replicas: number, signal: AbortSignal): Promise<void>
-}
-
-export interface WorkloadState {
-  /** Names it in a sentence, such as `deployment prod/api`. */
-  readonly name: string
-  /** The number that the engine wants now. */
-  readonly replicas: number
-  /** Names somebody else who sets the number, such as `HorizontalPodAutoscaler api`. Then Muster sets none. */
-  readonly autoscaler?: string | undefined
-  /** Names a change of version that is not over, such as `a rolling update`. Then Muster waits. */
-  readonly deployment?: string | undefined
 }

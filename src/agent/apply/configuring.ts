@@ -210,13 +210,13 @@ export class Configuring {
   /** HAProxy gets new host names together with the certificates that other balancers have for them. */
   async #applyBalancer(
     next: SettingsWithTemplate,
-    { acme }: AgentConfig,
+    { acme, providers }: AgentConfig,
     order: Order,
   ): Promise<Receipt | undefined> {
     const { balancing, certificates } = this.#deps
     const hosts = acmeHosts(next.settings)
     await certificates?.prepare(hosts, acme)
-    const receipt = await balancing?.apply(next, order)
+    const receipt = await balancing?.apply(next, order, providers)
     certificates?.configure(hosts, acme)
     if (order.actor !== 'watch') certificates?.requestRetry()
     return receipt

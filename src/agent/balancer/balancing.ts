@@ -29,7 +29,7 @@ import { poolOf, toNamedServer, type WantedServer } from '../../pool/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
-import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
+import type { AgentConfig, BalancerSettings, ProviderSettings } from '../../config/index.ts'
 import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
 import type { PeerQueries } from '../../cluster/index.ts'
 import {
@@ -190,22 +190,32 @@ export class Balancing implements BalancerForDrains {
   /**
    * Applies a configuration. Reads a template file again unless `next` contains its text. Leaves out the
    * routes of containers that HAProxy refuses.
+   * @param access the section `providers`. Default: it stays as it is
    * @returns undefined if nothing had to be done
    * @throws the errors of `Balancer.apply`. Then the previous configuration stays in force
    */
-  async apply(next: SettingsWithTemplate, order: Order): Promise<Receipt | undefined> {
+  async apply(
+    next: SettingsWithTemplate,
+    order: Order,
+    access?: ProviderSettings,
+  ): Promise<Receipt | undefined> {
     const known = this.#refusedRoutesFor(next)
     try {
-      return await this.#applyWithout(known, next, order)
+      return await this.#applyWithout(known, next, order, access)
     } catch (failure) {
       const isRefused = hasCode(failure, 'BALANCER_CONFIG_REFUSED')
       const refused = isRefused ? await this.#findRefusedRoutes(next, known) : undefined
       if (refused === undefined) throw failure
-      return await this.#applyWithout(refused, next, order)
+      return await this.#applyWithout(refused, next, order, access)
     }
   }
 
-  async #applyWithout(refused: ReadonlyMap<string, string>, next: SettingsWithTemplate, order: Order) {
+  async #applyWithout(
+    refused: ReadonlyMap<string, string>,
+    next: SettingsWithTemplate,
+    order: Order,
+    access: ProviderSettings | undefined,
+  ) {
     const { balancer, providers, log } = this.#deps
     const admission = this.#admit(next, refused)
     const receipt = await balancer.apply(this.#configOf(next, admission), order)
@@ -217,7 +227,7 @@ export class Balancing implements BalancerForDrains {
     this.#refusedRoutes = refused
     this.#settingsChanges.notify()
     providers.routes.remember(admission.hosts)
-    const configured = providers.configure(admission.settings)
+    const configured = providers.configure(admission.settings, access)
     this.updateServers() // at once, so that no member enters a new pool that is closed to the ring
     await configured
     this.updateServers()

@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import { componentLog } from '../../base/index.ts'
+import type { Providers } from '../../providers/index.ts'
 import {
   commandOrchestrator,
   Orchestration,
@@ -12,10 +13,15 @@ import type { NewNode } from './gossip.ts'
 /** Lets somebody else run the replicas of each pool that has `scale`, if this node is a balancer. */
 export async function callOrchestrators(
   node: NewNode,
-  parts: { balancing: Balancing | undefined; scaling: Scaling | undefined; overrides: Overrides },
+  parts: {
+    balancing: Balancing | undefined
+    scaling: Scaling | undefined
+    overrides: Overrides
+    providers: Providers | undefined
+  },
 ): Promise<void> {
   const { config, scope, components } = node
-  const { balancing, scaling, overrides } = parts
+  const { balancing, scaling, overrides, providers } = parts
   if (balancing === undefined || scaling === undefined) return
   const orchestration = await Orchestration.start(
     {
@@ -26,8 +32,9 @@ export async function callOrchestrators(
       pools: () => balancing.settings().pools,
       onSettings: listener => balancing.onSettings(listener),
       status: () => balancing.status(),
-      orchestratorOf: (pool, { command }) =>
+      orchestratorOf: (pool, command) =>
         commandOrchestrator(command, pool, join(config.run_dir, `scale-${pool}.lock`)),
+      workloadOf: pool => providers?.workloadOf(pool),
       path: join(config.state_dir, 'scale-numbers'),
     },
     scope,

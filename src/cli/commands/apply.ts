@@ -26,7 +26,7 @@ export const command: CommandSpec = {
 }
 
 /** The settings that can give a pool another list of servers. */
-const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$/
+const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$|^providers\b/
 
 interface ApplyOptions extends ChangeOptions {
   readonly plan?: string
@@ -64,7 +64,8 @@ export async function runApply(options: ApplyOptions): Promise<void> {
 async function reportUnusableLists(options: ApplyOptions): Promise<void> {
   const { findings = [] } = await apiRequest(socketOf(options), 'GET /v1/status')
   for (const { code, sentence } of findings) {
-    if (code === 'list-unknown' || code === 'list-refused') printMessage(printable(sentence))
+    if (['list-unknown', 'list-shrunk', 'list-refused'].includes(code))
+      printMessage(printable(sentence))
     if (code === 'list-unknown') process.exitCode = EXIT.failed
   }
 }

@@ -307,6 +307,8 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
   ['warning', hasWarning('scale-command-failed', 'scale-servers-missing')],
+  ['scale-waits', hasWarning('scale-engine-waits')],
+  ['warning', c => c.warning?.code.startsWith('scale-engine-') === true],
   ...LIST_RULES,
   ['guest-refused', c => isGuestRefusal(c.warning)],
   ['container-labels', hasWarning('container-labels', 'routes-without-key')],

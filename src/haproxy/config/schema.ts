@@ -20,7 +20,7 @@ import {
   unquotedPath,
 } from '../../base/schema.ts'
 import { poolScale } from '../../placement/schema.ts'
-import { from } from '../../pool/schema.ts'
+import { enginesIn, from } from '../../pool/schema.ts'
 import { failover, sharedAddresses } from '../../vip/schema.ts'
 import { SECTIONS } from './sections.ts'
 
@@ -158,7 +158,7 @@ const pool = settings({
       'Operators cannot take servers out of traffic if fewer than this would remain. 0: no limit.',
     ),
   scale: orNull(poolScale).describe(
-    'Lets a command run as many servers as the traffic needs ([scaling.md](scaling.md)).',
+    'Lets an engine or a command run as many servers as the traffic needs ([scaling.md](scaling.md)).',
   ),
   outliers: flag
     .default(true)
@@ -582,6 +582,14 @@ function completePool(
     report(
       ['scale'],
       'needs "concurrency", because no agent measures these replicas. Write workers × threads of one replica, or about 3 for an event loop',
+    )
+  const engines = enginesIn(given.from)
+  if (scale !== null && scale.command === undefined && engines.length !== 1)
+    report(
+      ['scale'],
+      engines.length === 0
+        ? '"command" is missing. Only a pool from swarm, nomad or kubernetes needs none'
+        : `needs "command", because the pool has several engines: ${engines.join(', ')}`,
     )
   // Connections to databases or mail servers are often silent for a long time.
   const serverMs = given.timeouts.server ?? (isTcp ? HOUR_MS : 30_000)

@@ -28,6 +28,12 @@ export class FirstNumber {
     return nowMs >= Math.min(this.#endMs, this.#endMsMax)
   }
 
+  /** An engine has told its number. Only the other balancers may still be unknown. */
+  take(replicas: number, nowMs: number): void {
+    this.#number = replicas
+    this.#endMs = Math.min(this.#endMs, nowMs + QUIET_MS)
+  }
+
   observe(servers: number, nowMs: number): void {
     if (servers <= this.#number) return
     this.#number = servers

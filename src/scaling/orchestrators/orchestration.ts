@@ -10,11 +10,13 @@ import {
 import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Warning } from '../../messages/index.ts'
+import type { Workload } from '../../placement/index.ts'
 import type { PoolScale } from '../../placement/schema.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import { NumbersFile } from '../drivers/numbers-file.ts'
 import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'
+import { EngineOrchestrator } from './engine.ts'
 import { FirstNumber } from './first-number.ts'
 import type { Orchestrator } from './orchestrator.ts'
 import { PoolCalls } from './pool-calls.ts'
@@ -31,7 +33,9 @@ interface OrchestrationDeps {
   readonly pools: () => Readonly<Record<string, { readonly scale: PoolScale | null }>>
   readonly onSettings: (listener: () => void) => () => void
   readonly status: () => Pick<BalancerStatus, 'pools'>
-  readonly orchestratorOf: (pool: string, scale: PoolScale) => Orchestrator
+  readonly orchestratorOf: (pool: string, command: string) => Orchestrator
+  /** Returns the workload of the pool's engine, as soon as its provider runs. */
+  readonly workloadOf: (pool: string) => Workload | undefined
   /** The file that keeps the numbers for the next agent. */
   readonly path: string
 }
@@ -41,10 +45,12 @@ interface Pool {
   scale: PoolScale
   readonly first: FirstNumber
   readonly calls: PoolCalls
+  /** Only without `scale.command`. */
+  engine?: EngineOrchestrator | undefined
+  /** The engine's number at the last pass. */
+  engineReplicas?: number | undefined
 }
 
-/** The actor in the journal. */
-const ACTOR = 'scale.command'
 const PASS_MS = 500
 
 /**
@@ -88,7 +94,9 @@ export class Orchestration {
 
   warnings(): Warning[] {
     const nowMs = this.#deps.clock.nowMs()
-    return [...this.#pools.values()].flatMap(({ calls }) => calls.warning(nowMs) ?? [])
+    return [...this.#pools.values()].flatMap(
+      ({ calls, engine }) => engine?.warning(calls.number) ?? calls.warning(nowMs) ?? [],
+    )
   }
 
   /** Kills the calls that run, and leaves the next ones to other balancers. Can be called twice. */
@@ -96,6 +104,7 @@ export class Orchestration {
     this.#timer.stop()
     for (const call of this.#running.keys()) call.abort('killed, because the agent ends')
     await Promise.all([...this.#running.values(), this.#written])
+    for (const { engine } of this.#pools.values()) engine?.stop()
     this.#pools.clear()
     this.#announce()
   }
@@ -112,7 +121,7 @@ export class Orchestration {
 
   #announce(): void {
     const nowMs = this.#deps.clock.nowMs()
-    const found = [...this.#pools.values()].filter(({ first }) => first.isFound(nowMs))
+    const found = [...this.#pools.values()].filter(pool => canCall(pool) && pool.first.isFound(nowMs))
     const own = callerTags(new Map(found.map(({ name, calls }) => [name, calls.own])))
     if (!isDeepStrictEqual(own, this.#announced)) this.#deps.tags.setScaleTags('orchestration', own)
     this.#announced = own
@@ -120,10 +129,14 @@ export class Orchestration {
 
   #configure(nowMs: number): void {
     const settings = this.#deps.pools()
-    for (const name of this.#pools.keys()) if (!settings[name]?.scale) this.#pools.delete(name)
+    for (const [name, { engine }] of this.#pools) {
+      if (settings[name]?.scale) continue
+      engine?.stop()
+      this.#pools.delete(name)
+    }
     for (const [name, { scale }] of Object.entries(settings)) {
       if (scale === null) continue
-      const pool = this.#pools.get(name) ?? {
+      const pool: Pool = this.#pools.get(name) ?? {
         name,
         scale,
         first: new FirstNumber(this.#saved.get(name), this.#startMs, nowMs),
@@ -133,7 +146,31 @@ export class Orchestration {
         pool.calls.reset()
       pool.scale = scale
       this.#pools.set(name, pool)
+      this.#followEngine(pool, nowMs)
     }
+  }
+
+  #followEngine(pool: Pool, nowMs: number): void {
+    const { clock, scaling, overrides, workloadOf } = this.#deps
+    const { name, scale, first, calls } = pool
+    const workload = scale.command === undefined ? workloadOf(name) : undefined
+    if (workload !== pool.engine?.workload) {
+      pool.engine?.stop()
+      pool.engine = workload && new EngineOrchestrator(workload, name, clock)
+      pool.engineReplicas = undefined
+      calls.reset()
+    }
+    const { engine, engineReplicas: before } = pool
+    engine?.look()
+    if (!calls.isCaller) engine?.yieldTurn()
+    if (engine?.state === undefined) return
+    const { replicas, autoscaler } = engine.state
+    pool.engineReplicas = replicas
+    if (before === undefined) first.take(replicas, nowMs)
+    // Replicas that somebody else has started stay for `down_after`, as those do that the traffic has needed.
+    const isForeign = before === undefined || (replicas > before && replicas > calls.number)
+    if ((isForeign || autoscaler !== undefined) && overrides.get(name) === undefined)
+      scaling.raiseTo(name, replicas)
   }
 
   #decide(nowMs: number): void {
@@ -143,7 +180,8 @@ export class Orchestration {
     const statuses = status().pools
     const numbers = new Map([...this.#saved].filter(([name]) => this.#pools.has(name)))
     for (const pool of this.#pools.values()) {
-      const { name, scale, first, calls } = pool
+      const { name, scale, first, calls, engine } = pool
+      if (!canCall(pool) || (engine !== undefined && !first.isFound(nowMs))) continue
       const all = statuses.find(found => found.name === name)?.servers ?? []
       if (!first.isFound(nowMs)) {
         const living = all.filter(server => isPresent(server) || server.state === 'entering')
@@ -160,7 +198,8 @@ export class Orchestration {
       const number = Math.min(overrides.get(name) ?? wanted, scale.max)
       numbers.set(name, number)
       const view = { number, servers: all.filter(isPresent).length, others: callersOf(others, name) }
-      if (calls.decide(view, nowMs)) this.#begin(pool, number, view.servers)
+      const told = engine?.state && { ...engine.state, isHeld: engine.isHeld }
+      if (calls.decide({ ...view, engine: told }, nowMs)) this.#begin(pool, number, view.servers)
     }
     this.#save(numbers)
   }
@@ -173,27 +212,32 @@ export class Orchestration {
 
   async #call(pool: Pool, replicas: number, servers: number, abort: AbortController): Promise<void> {
     const { clock, log, journal, orchestratorOf } = this.#deps
-    const { name, scale, calls } = pool
+    const { name, scale, calls, engine } = pool
+    const orchestrator = engine ?? orchestratorOf(name, scale.command ?? '')
+    const actor = engine === undefined ? 'scale.command' : 'scale'
     const beganMs = clock.nowMs()
     const limit = clock.after(scale.timeout, () =>
       abort.abort(`killed after ${formatAge(scale.timeout)}, its scale.timeout`),
     )
-    const problem = await orchestratorOf(name, scale)
-      .scaleTo(replicas, abort.signal)
-      .then(() => undefined, messageOf)
+    const problem = await orchestrator.scaleTo(replicas, abort.signal).then(() => undefined, messageOf)
     limit.cancel()
     calls.ended(replicas, problem, clock.nowMs())
+    if (problem === undefined && engine?.isHeld === true) return // nothing was set
     journal.append({
       kind: 'command',
-      actor: ACTOR,
+      actor,
       command: `scale ${name} ${replicas}`,
       reason: `the pool had ${servers}`,
       outcome: problem ?? 'done',
       tookMs: Math.round(clock.nowMs() - beganMs),
     })
-    if (problem === undefined) log.info({ pool: name, replicas, servers }, 'scale.command has run')
-    else
-      log.warn({ pool: name, replicas, problem }, 'scale.command has failed; the servers that run stay')
+    const about = { pool: name, replicas }
+    const [done, failed] =
+      engine === undefined
+        ? ['scale.command has run', 'scale.command has failed']
+        : [`${engine.state?.name} is scaled`, 'the engine has refused the number']
+    if (problem === undefined) log.info({ ...about, servers }, done)
+    else log.warn({ ...about, problem }, `${failed}; the servers that run stay`)
   }
 
   #save(numbers: Map<string, number>): void {
@@ -206,6 +250,10 @@ export class Orchestration {
       )
     })
   }
+}
+
+function canCall({ scale, engine }: Pool): boolean {
+  return scale.command !== undefined || engine?.state !== undefined
 }
 
 function wantedBy({ tags }: SerfMember, pool: string): number {

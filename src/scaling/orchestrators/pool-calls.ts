@@ -10,6 +10,10 @@ export interface PoolView {
   readonly servers: number
   /** The other alive balancers that can call the pool's orchestrator. */
   readonly others: readonly Caller[]
+  /** Only with an engine, which tells its number. `isHeld`: no call may be made now. */
+  readonly engine?:
+    | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
+    | undefined
 }
 
 /** After this many failed calls in a row, it is the turn of another balancer. */
@@ -47,11 +51,22 @@ export class PoolCalls {
     return { name: this.#self, rank, isCalling: this.#isCalling && this.#view.others.length > 0 }
   }
 
+  /** True if it is this balancer's turn to call. */
+  get isCaller(): boolean {
+    return this.#caller().name === this.#self
+  }
+
+  /** The number in force at the last decision. */
+  get number(): number {
+    return this.#view.number
+  }
+
   /** @returns true if a call with `view.number` must begin now. Then `ended` must follow */
   decide(view: PoolView, nowMs: number): boolean {
     this.#view = view
     this.#schedule.observe(view.number, view.servers, nowMs)
-    this.#missingSinceMs = view.servers < view.number ? (this.#missingSinceMs ?? nowMs) : undefined
+    const isMissing = view.servers < (view.engine?.replicas ?? view.number)
+    this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined
     if (this.#isCalling) return false
     const caller = this.#caller()
     if (caller.name !== this.#self || view.others.some(({ isCalling }) => isCalling)) {
@@ -63,6 +78,12 @@ export class PoolCalls {
     }
     this.#callerSinceMs ??= nowMs
     if (nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
+    if (view.engine !== undefined) {
+      // An engine replaces lost replicas itself. Only its number counts.
+      if (view.engine.replicas === view.number) this.#lastFailure = undefined
+      if (view.engine.isHeld || view.engine.replicas === view.number) return false
+      this.#schedule.forgetSuccess()
+    }
     if (!this.#schedule.isDue(nowMs)) return false
     this.#schedule.began()
     this.#isCalling = true
@@ -86,15 +107,20 @@ export class PoolCalls {
   }
 
   warning(nowMs: number): Warning | undefined {
-    const about = { pool: this.#pool, caller: this.#caller().name }
+    const pool = this.#pool
+    const about = { pool, caller: this.#caller().name }
+    const { number, servers, engine } = this.#view
     if (this.#lastFailure !== undefined && nowMs - this.#lastFailure.atMs < OLD_FAILURE_MS) {
       const { replicas, problem } = this.#lastFailure
+      if (engine !== undefined) return { code: 'scale-engine-fails', pool, problem }
       return { code: 'scale-command-failed', ...about, replicas, problem }
     }
     const forMs = nowMs - (this.#missingSinceMs ?? nowMs)
     if (forMs < MISSING_MS_MAX) return undefined
-    const { number: replicas, servers } = this.#view
-    return { code: 'scale-servers-missing', ...about, replicas, servers, forMs }
+    if (engine === undefined)
+      return { code: 'scale-servers-missing', ...about, replicas: number, servers, forMs }
+    const { name: workload, replicas } = engine
+    return { code: 'scale-engine-missing', pool, workload, replicas, wanted: number, servers, forMs }
   }
 
   #caller(): Caller {

@@ -41,6 +41,7 @@ export const POOL_DIAGNOSES = {
     sentence: warningSentence,
     headline: ofPool(has('unusable entries')),
   },
+  'scale-waits': { severity: 'wished', sentence: warningSentence },
   'list-ignored': { severity: 'wished', sentence: warningSentence },
 
   'requests-fail': {
