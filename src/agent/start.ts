@@ -38,6 +38,7 @@ import { createAgent } from './components/lifecycle.ts'
 import { callOrchestrators } from './components/orchestrators.ts'
 import { keepOverrides, showReplicas } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
+import { registerServices } from './components/register.ts'
 import { reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
 import { scaleWithTraffic } from './components/scaling.ts'
 import {
@@ -96,6 +97,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     handlers,
     overrides,
   })
+  registerServices(node, { services, configuring })
   const drains = manageDrains(node, balancing, addresses)
   manageAddresses(node, addresses)
   const deploys = await manageDeploys(node)

@@ -274,6 +274,14 @@ export type Warning =
   | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
   /** `muster restart --everywhere` found that the service's version answers with errors. */
   | { readonly code: 'service-rejected'; readonly service: string }
+  /** `place` is a list of a registry. If several services share it, `service` has all their names. */
+  | {
+      readonly code: 'register-fails'
+      readonly service: string
+      readonly place: string
+      readonly problem: string
+      readonly forMs: number
+    }
   /** Services in `outdated` are replaced or stopped when those in `unready` are ready. */
   | {
       readonly code: 'change-waits'

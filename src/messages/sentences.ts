@@ -156,6 +156,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`replica ${replica} stops${ifKnown`, because ${placementCause(cause)}`}`,
   'replica-unreachable':
     'it was ready on its host, but the balancers got no good answer from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
+  'register-fails': ({ service, place, problem, forMs }) =>
+    say`for ${age(forMs)}, this host cannot keep ${service} up to date in ${place}: ${problem}. Services run, start and stop anyway, and the agent keeps trying`,
   'service-rejected': ({ service }) =>
     say`${service} gets no requests until its next restart, because its version answered with errors`,
   'change-waits': ({ outdated, unready }) =>

@@ -12,7 +12,11 @@ export const STARTERS: Starters = {
 }
 
 /** The registries that a service can name in `register`. Each is loaded only if it is used. */
-export const REGISTRARS: Registrars = {}
+export const REGISTRARS: Registrars = {
+  consul: async () => (await import('./consul/consul-registrar.ts')).createConsulRegistrar,
+}
+
+export const loadRegistrations = async () => (await import('./registrations.ts')).Registrations
 
 export { type ContainerWatcher, watchContainers } from './docker/container-watcher.ts'
 export { DockerProvider } from './docker/docker-provider.ts'
@@ -21,6 +25,7 @@ export { RouteClaims, routesTag } from './docker/route-claims.ts'
 export { JsonFile } from './drivers/json-file.ts'
 export { GossipProvider } from './gossip/gossip-provider.ts'
 export type { Listing, Provider, RegistryAccess, RouteSource } from './provider.ts'
+export type { Registrations } from './registrations.ts'
 export { Providers } from './providers.ts'
 export { type Admission, admit, claimKey, isAdmitted } from './routes/admission.ts'
 export { findRefusedRoutes } from './routes/refused-routes.ts'

@@ -1,4 +1,4 @@
-/** The part of `services.NAME.register` that differs between registries. `registrations.ts` calls it. */
+/** The part of `services.NAME.register` that differs between registries. `registered-list.ts` calls it. */
 import type { Deps } from '../base/index.ts'
 import type { RegistryAccess } from './provider.ts'
 

@@ -22,6 +22,7 @@ export {
   replicasOf,
   specOf,
   startsFirst,
+  stopDelayOf,
   type ServiceEndpoint,
   type ServiceSpec,
 } from './spec.ts'

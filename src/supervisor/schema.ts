@@ -72,6 +72,12 @@ const stop = section({
   drain: duration
     .prefault('30s')
     .describe('Maximum wait, before the signal, for balancers to drain the service.'),
+  delay: duration
+    .optional()
+    .describe(
+      "The service runs on for this time after it has left the registries of `register`, or Traefik's document. " +
+        'Their readers must learn that and finish their requests meanwhile. Default `3s`, at most `drain`.',
+    ),
   silent: z // for balancers that do not answer
     .enum(['proceed', 'wait'], 'takes proceed or wait')
     .default('proceed')
@@ -95,6 +101,46 @@ const restart = section({
   if (max < min) context.issues.push(conflict(['max'], `${max} ms is below restart.min: ${min} ms`))
   return { min, max, ...others }
 })
+
+const REGISTRIES = ['consul', 'etcd', 'zookeeper'] as const
+const registry = z.enum(REGISTRIES)
+
+/** @param rule says what the text must be */
+const place = (pattern: RegExp, rule: string) =>
+  z.union([z.literal(true), text.regex(pattern, rule)], `${rule}, or true`).optional()
+
+const registries = settings({
+  consul: place(/^[A-Za-z0-9][\w.-]{0,127}$/, 'takes a name such as web').describe(
+    "The name of the service in Consul. `true`: the service's own name.",
+  ),
+  etcd: place(/^[!-~]{1,256}$/, 'takes a prefix such as /services/web/').describe(
+    'The prefix of the keys in etcd. `true`: `/services/NAME/`.',
+  ),
+  zookeeper: place(
+    /^(?=.{2,256}$)(\/(?!\.\.?(\/|$))[\w.:@-]+)+$/,
+    'takes a path such as /services/web',
+  ).describe('The path in ZooKeeper. `true`: `/services/NAME`.'),
+  tags: z
+    .array(line.min(1).max(1024), 'takes a list of texts')
+    .max(64, 'takes at most 64 tags')
+    .optional()
+    .describe("The tags of its entries, such as Traefik's or Fabio's in Consul."),
+})
+
+const register = z
+  .union(
+    [registry, z.array(registry), registries],
+    'takes consul, etcd or zookeeper, a list of them, or a map',
+  )
+  .transform((given, context): z.output<typeof registries> => {
+    const names = typeof given === 'string' ? [given] : given
+    const all: z.output<typeof registries> = Array.isArray(names)
+      ? Object.fromEntries(names.map(name => [name, true]))
+      : names
+    if (REGISTRIES.every(name => all[name] === undefined))
+      context.issues.push(conflict([], 'names no registry; write for example "consul: true"'))
+    return all
+  })
 
 const argv = z.array(textWithoutNul).min(1)
 
@@ -165,6 +211,12 @@ export const service = settings({
   pool: poolName
     .optional()
     .describe('The pool that gets the service as a server while it is ready. Needs `port`.'),
+  register: register
+    .optional()
+    .describe(
+      'Announces the service in `consul`, `etcd` or `zookeeper` while it is ready ([providers.md](providers.md)). ' +
+        'Takes one of them, a list, or a map. Needs `port`.',
+    ),
   port: z
     .union([port, z.literal('auto')], 'takes a port, or auto')
     .optional()
@@ -244,6 +296,10 @@ export const service = settings({
     )
   if (given.pool !== undefined && given.port === undefined)
     report([], '"pool" needs a "port": where balancers reach the service')
+  if (given.register !== undefined && given.port === undefined)
+    report([], '"register" needs a "port": where others reach the service')
+  if ((given.stop.delay ?? 0) > given.stop.drain)
+    report(['stop', 'delay'], 'is longer than stop.drain, which limits the whole wait; raise that, too')
   if (tcp !== undefined && http !== undefined) report(['ready'], '"tcp" and "http" exclude each other')
   const hasPort = typeof tcp === 'number' || (given.ready?.port ?? given.port) !== undefined
   if (given.ready !== undefined && (fd ?? healthcheck) === undefined && !hasPort)

@@ -104,8 +104,13 @@ export function hasFixedPort({ port, hasAutoPort, ports = [] }: ServiceSpec): bo
 }
 
 /** Returns the port of this host where balancers reach a container. */
-export function hostPortOf({ port, pool, ports }: ServiceSettings): number | 'auto' | undefined {
-  if (pool === undefined) return undefined
+export function hostPortOf({
+  port,
+  pool,
+  register,
+  ports,
+}: ServiceSettings): number | 'auto' | undefined {
+  if (pool === undefined && register === undefined) return undefined
   const published = ports?.find(
     ({ inside, outside, protocol }) => inside === port && outside !== undefined && protocol === 'tcp',
   )
@@ -146,6 +151,7 @@ export function releaseSpecOf(spec: ServiceSpec): ServiceSpec {
     command: release,
     ready: {},
     pool: undefined,
+    register: undefined,
     port: undefined,
     containerPort: undefined,
     hasAutoPort: false,
@@ -161,6 +167,11 @@ export function placeholderSpec(name: string): ServiceSpec {
 /** Returns undefined if the service is not announced to balancers. */
 export function endpointOf({ pool, port, weight }: ServiceSpec): ServiceEndpoint | undefined {
   return pool === undefined || port === undefined ? undefined : { pool, port, weight }
+}
+
+/** Returns the time that a service runs on after it has left a registry or Traefik's document. */
+export function stopDelayOf({ stop }: ServiceSpec): number {
+  return stop.delay ?? Math.min(3_000, stop.drain)
 }
 
 /** True if the service itself says when it is ready: by a line to a file descriptor, or by its health check. */
@@ -209,7 +220,7 @@ export function startsFirst(spec: ServiceSpec): boolean {
   return hasAutoPort === true || (hasNoPort && port === undefined)
 }
 
-/** True if only the weight, the stop settings, `scale` or `release` differ. Such a change needs no restart. */
+/** True if only the weight, the stop settings, `scale`, `register` or `release` differ. Such a change needs no restart. */
 export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
   const relevant = (spec: ServiceSpec) => {
     const port = spec.hasAutoPort ? undefined : spec.port
@@ -222,6 +233,7 @@ export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
       weight: 0,
       stop: undefined,
       scale: undefined,
+      register: undefined,
       port,
       ownsData: undefined,
     }

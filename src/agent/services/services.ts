@@ -126,6 +126,15 @@ export function turnMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
 export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
+  /** They run beside the drain of the ring. */
+  readonly #otherDrains: Drainer['drain'][] = []
+  readonly #drainer: Drainer = {
+    waitForTurn: (service, signal) => this.#leavingServices.waitForTurn(service, signal),
+    drain: async (service, signal) => {
+      const inRing = this.#leavingServices.drain(service, signal)
+      await Promise.all([inRing, ...this.#otherDrains.map(drain => drain(service, signal))])
+    },
+  }
   /** The last restart of each service that a deploy has asked for. */
   readonly #lastDeploys = new Map<string, { readonly deploy: number; readonly atMs: number }>()
   readonly #scaledRestarts: ScaledRestarts
@@ -351,9 +360,14 @@ export class HostServices {
     throw new NotFoundError(`${host} has no service ${service}; its services: ${names}`)
   }
 
+  /** Makes each planned stop wait also for others who send requests to the service. */
+  addDrain(drain: Drainer['drain']): void {
+    this.#otherDrains.push(drain)
+  }
+
   /** From now on, the supervisor also replaces services in traffic, and drains them first. */
   allowReplacing(): void {
-    this.#deps.supervisor.setDrainer(this.#leavingServices)
+    this.#deps.supervisor.setDrainer(this.#drainer)
   }
 
   /**
@@ -377,7 +391,7 @@ export class HostServices {
   }): Promise<void> {
     this.#drainsEndAtMs = sinceMs + drainMsMax
     const turnMs = Math.max(0, Math.ceil(sinceMs + turnMsOf(drainMsMax) - this.#deps.clock.nowMs()))
-    const draining = drain ? { drainer: this.#leavingServices, turnMs } : {}
+    const draining = drain ? { drainer: this.#drainer, turnMs } : {}
     await stopOrKill(this.#deps.supervisor, { owner: 'configuration' }, forceStop, draining)
   }
 }

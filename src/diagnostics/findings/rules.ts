@@ -172,6 +172,7 @@ export const RULES: readonly Rule[] = [
   ['stop-waits', c => c.service?.state === 'stopping' && isStopBlocked(c)],
   ['stopping', c => c.service?.state === 'stopping' && !isStopBlocked(c)],
   ['stopped', c => c.service?.state === 'stopped' && replicasOfInstance(c) === undefined],
+  ['warning', hasWarning('register-fails')],
   // the member
   ['left', c => c.member?.status === 'left'],
   ['key-mismatch', hasWarning('key-mismatch')],

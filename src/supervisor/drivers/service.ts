@@ -44,6 +44,8 @@ export interface ServiceStatus {
   readonly patience?: AbortSignal | undefined
   /** True if an earlier agent started this instance. */
   readonly adopted: boolean
+  /** True if this instance has been ready, perhaps under an earlier agent. */
+  readonly wasReady?: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
   readonly difference: Difference | undefined
   /** The specification of the running instance, or of the next one. */
@@ -173,6 +175,7 @@ export class Service implements ManagedService {
       isSurplus,
       patience: this.#patience?.signal,
       adopted: this.#isAdopted,
+      wasReady: this.wasReady,
       difference: this.#difference,
       spec,
       endpoint: endpointOf(spec),
@@ -270,7 +273,8 @@ export class Service implements ManagedService {
     this.mustRestart = mustRestart
     const isOutdated = outdatedSpec !== undefined && this.spec.keepWhenChanged !== true
     if (isOutdated) {
-      this.spec = { ...outdatedSpec, stop: this.#deps.wantedSpec()?.stop ?? outdatedSpec.stop }
+      const { stop, register, replicaOf } = this.#deps.wantedSpec() ?? outdatedSpec
+      this.spec = { ...outdatedSpec, stop, register, ...(register && replicaOf && { replicaOf }) }
       this.#core = new ServiceCore(this.spec, this.#deps.random)
     }
     this.#instance = instance

@@ -193,9 +193,9 @@ export class Supervisor implements AsyncDisposable {
       this.#findReplicas(configured, keys.filter(key => !key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
     this.#configured.set(owner, configured)
     const services = this.#updateWanted(owner)
-    // New stop settings and limits also apply to running services.
-    for (const { name, stop, scale } of services)
-      for (const service of this.#named(name)) service.spec = { ...service.spec, stop, scale }
+    // New stop settings, limits and registries also apply to running services.
+    for (const { name, stop, scale, register } of services)
+      for (const service of this.#named(name)) service.spec = { ...service.spec, stop, scale, register }
     this.#stoppedOwners.delete(owner)
     this.#configurations.notify()
     const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))

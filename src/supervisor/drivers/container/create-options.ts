@@ -66,7 +66,8 @@ interface PublishedPort {
   readonly port: string
 }
 
-function publishedPorts({ ports = [], pool, port, containerPort, ip }: ServiceSpec): PublishedPort[] {
+function publishedPorts(spec: ServiceSpec): PublishedPort[] {
+  const { ports = [], pool, register, port, containerPort, ip } = spec
   const published = ports.map(port => {
     return {
       inside: `${port.inside}/${port.protocol}`,
@@ -74,7 +75,7 @@ function publishedPorts({ ports = [], pool, port, containerPort, ip }: ServiceSp
       port: String(port.outside ?? ''),
     }
   })
-  if (pool === undefined || port === undefined) return published
+  if ((pool ?? register) === undefined || port === undefined) return published
   const forBalancers = { inside: `${containerPort}/tcp`, ip, port: String(port) }
   const others = published.filter(
     port => port.inside !== forBalancers.inside || !['', forBalancers.port].includes(port.port),

@@ -33,6 +33,8 @@ export interface ProcessRecord extends ProcessIdentity {
   readonly serves: ServiceEndpoint | null
   /** The port that the instance got for `port: auto`. */
   readonly port?: number | undefined
+  /** The port of a service with `register`, which may have no pool. */
+  readonly registeredPort?: number | undefined
   /** True if an operator has asked for a new instance. */
   readonly mustRestart?: boolean
   /** The process is the main process of a container. */
@@ -137,6 +139,7 @@ export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessR
     stopTimeoutMs,
     serves,
     port: spec.hasAutoPort ? spec.port : undefined,
+    registeredPort: spec.register && spec.port,
   }
 }
 
@@ -145,13 +148,15 @@ export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessR
  * specification of the process, as far as the record contains it.
  */
 export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): ServiceSpec | undefined {
-  const { specHash, stopSignal, stopTimeoutMs, serves, port } = record
+  const { specHash, stopSignal, stopTimeoutMs, serves, port, registeredPort } = record
   // The hash does not include the port.
-  const isSamePort = spec.hasAutoPort ? port !== undefined : serves?.port === endpointOf(spec)?.port
+  const isSamePort = spec.hasAutoPort
+    ? port !== undefined
+    : serves?.port === endpointOf(spec)?.port && (registeredPort ?? spec.port) === spec.port
   if (specHash === hashOf(spec) && isSamePort) return undefined
   const placeholder = placeholderSpec(spec.name)
   const stop = { ...placeholder.stop, signal: stopSignal, timeout: stopTimeoutMs }
-  return { ...placeholder, ...serves, stop }
+  return { ...placeholder, ...(registeredPort && { port: registeredPort }), ...serves, stop }
 }
 
 /** Checks the text of a record. @returns undefined if it is damaged */
@@ -164,7 +169,7 @@ export function parseRecord(text: string): ProcessRecord | undefined {
   }
   const record = (value ?? {}) as Record<keyof ProcessRecord, unknown>
   const { version, pid, startTime, bootId, specHash, ready, stopSignal, stopTimeoutMs, serves } = record
-  const { owner, port, mustRestart, isContainer, containerId, containerIp } = record
+  const { owner, port, registeredPort, mustRestart, isContainer, containerId, containerIp } = record
   if (version !== 1 || typeof pid !== 'number' || !Number.isSafeInteger(pid)) return undefined
   if (pid < 2) return undefined // `signalGroup` calls kill(-pid), and kill(-1) signals all processes
   if (typeof startTime !== 'string' || typeof bootId !== 'string') return undefined
@@ -177,6 +182,7 @@ export function parseRecord(text: string): ProcessRecord | undefined {
     ready: ready === true,
     serves: isEndpoint(serves) ? serves : null,
     port: typeof port === 'number' ? port : undefined,
+    registeredPort: typeof registeredPort === 'number' ? registeredPort : undefined,
     mustRestart: mustRestart === true,
     isContainer: isContainer === true,
     containerId: typeof containerId === 'string' ? containerId : undefined,

@@ -1,0 +1,65 @@
+import { componentLog } from '../../base/index.ts'
+import { loadRegistrations, REGISTRARS, type Registrations } from '../../providers/index.ts'
+import { KnownDrains } from '../../scheduler/index.ts'
+import type { ServiceStatus } from '../../supervisor/index.ts'
+import type { Configuring } from '../apply/configuring.ts'
+import type { HostServices } from '../services/services.ts'
+import type { NewNode } from './gossip.ts'
+import { registryAccessOf } from './providers.ts'
+
+/** Announces the services that have `register`. Until there is one, it loads nothing and does no work. */
+export function registerServices(
+  node: NewNode,
+  { services, configuring }: { readonly services: HostServices; readonly configuring: Configuring },
+): void {
+  const { supervisor, scope, components } = node
+  let loading: Promise<Registrations | undefined> | undefined
+  let registrations: Registrations | undefined
+  let isEnded = false
+  const update = () => {
+    if (registrations !== undefined) return registrations.update()
+    if (!supervisor.wanted('configuration').some(({ register }) => register !== undefined)) return
+    loading ??= createRegistrations(node, configuring, update).then(created => {
+      if (isEnded) return undefined
+      created.update()
+      return (registrations = created)
+    })
+  }
+  const close = async () => {
+    isEnded = true
+    await registrations?.close()
+  }
+  scope.defer(close)
+  scope.defer(supervisor.onChange(update))
+  scope.defer(supervisor.onConfigured(update))
+  services.addDrain(async (service, signal) => (await loading)?.drain(service, signal))
+  components.add({
+    warnings: () => registrations?.warnings() ?? [],
+    stop: async how => {
+      if (how === 'stop') await registrations?.flush()
+      await close()
+    },
+  })
+  update()
+}
+
+async function createRegistrations(node: NewNode, configuring: Configuring, onChange: () => void) {
+  const { serf, tags } = node
+  const drains = new KnownDrains([], { ...node, onChange })
+  const isDrained = (service: ServiceStatus) => {
+    const ofHost = drains.ofHost(node.node, service.spec.pool)
+    // The scheduler stops each replica of a drained host when another host has replaced it.
+    const isHostOut = ofHost !== undefined && (ofHost.forced || service.spec.scale === undefined)
+    return isHostOut || drains.hasInstance(service) || tags.isDraining(service)
+  }
+  const Registrations = await loadRegistrations()
+  return new Registrations({
+    ...node,
+    log: componentLog(node.log, 'agent'),
+    ip: serf.local().ip,
+    registrars: REGISTRARS,
+    access: () => registryAccessOf(configuring.inForce),
+    isDrained,
+    beforeUpdate: () => drains.update(),
+  })
+}

@@ -1,0 +1,209 @@
+/** `register: consul`, with a real Consul. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { Consul } from '../../lab/harness/consul.ts'
+import {
+  askMany,
+  loadOn,
+  type MusterConfig,
+  PATIENT_CHECK,
+  Tier,
+  type TierAgent,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
+import { fragileService } from '../support/fragile-service.ts'
+import { untilWarning } from '../support/registry-conformance.ts'
+
+interface Health {
+  readonly Node: { readonly Node: string }
+  readonly Service: {
+    readonly ID: string
+    readonly Tags: string[] | null
+    readonly CreateIndex: number
+  }
+}
+
+const passing = (consul: Consul, name = 'web') =>
+  consul.api<Health[]>('GET', `health/service/${name}?passing`)
+
+const untilListed = (consul: Consul, count: number, name = 'web') =>
+  eventually(
+    () => passing(consul, name),
+    entries => entries.length === count,
+  )
+
+const untilCatalog = (consul: Consul, ...names: string[]) =>
+  eventually(
+    () => consul.cli('catalog', 'services'),
+    output => output.split('\n').join() === ['consul', ...names].join(),
+  )
+
+/** Starts `web-N`. Its service has no pool, unless `service` gives it one. */
+function server(tier: Tier, consul: Consul, host: number, service = {}, more: MusterConfig = {}) {
+  const name = `web-${host}`
+  const web = fragileService(tier, name, host)
+  return tier.muster(name, host, {
+    providers: { consul: { address: consul.address } },
+    services: { web: { ...web, pool: undefined, register: 'consul', ...service } },
+    ...more,
+  })
+}
+
+async function pidOf(agent: TierAgent): Promise<number | undefined> {
+  return (await agent.status()).services.find(({ name }) => name === 'web')?.pid
+}
+
+async function apply(tier: Tier, agent: TierAgent, from: string, to: string): Promise<void> {
+  const file = join(agent.directory, 'muster.yaml')
+  writeFileSync(file, readFileSync(file, 'utf8').replace(from, to))
+  await tier.ask(agent, 'apply')
+}
+
+test('consul catalog sees a service come and go, and the entry outlives its agent and a loss of data', async () => {
+  await using tier = await Tier.open()
+  const consul = await Consul.start(tier)
+  let web = server(tier, consul, 2, { restart: { min: '1h' } })
+  await untilCatalog(consul, 'web')
+  const [entry] = await untilListed(consul, 1)
+  expect(entry).toMatchObject({ Service: { ID: 'web-2:3000', Address: tier.ip(2), Port: 3000 } })
+  const pid = await pidOf(web)
+
+  // A deleted entry, or one that has been in maintenance, would have another index.
+  const indexOf = async () =>
+    (await consul.api<Health[]>('GET', 'health/service/web')).map(({ Service }) => Service.CreateIndex)
+  const before = await indexOf()
+  await tier.ask(web, 'handover')
+  await web.process.exited
+  web = tier.startAgain('web-2', 2)
+  await eventually(() => pidOf(web), Boolean)
+  await apply(tier, web, '"register": "consul"', '"register": { "consul": true, "tags": ["blue"] }')
+  await eventually(
+    () => passing(consul),
+    ([found]) => found?.Service.Tags?.join() === 'blue',
+  )
+  expect(await indexOf()).toEqual(before)
+
+  await apply(tier, web, '"consul": true', '"consul": "shop"')
+  await untilCatalog(consul, 'shop')
+  expect(await pidOf(web)).toBe(pid)
+
+  await consul.kill()
+  const sentence = /cannot keep web up to date in Consul's service shop: .* refuses the connection/
+  await untilWarning(web, sentence)
+  await expect(tier.ask(web, 'doctor')).rejects.toThrow(sentence)
+  expect(await tier.ask(web, 'why', 'web').catch(String)).toMatch(sentence)
+  await tier.ask(web, 'restart', 'web')
+  await consul.startEmpty()
+  await untilListed(consul, 1, 'shop')
+  await until(async () => ((await web.status()).warnings ?? []).length === 0)
+
+  await tier.signal((await pidOf(web)) ?? 0, 'KILL', 2)
+  await untilCatalog(consul)
+})
+
+test('behind a balancer that reads only Consul, restarts, fewer replicas and a stop lose no request', async () => {
+  await using tier = await Tier.open()
+  const consul = await Consul.start(tier)
+  const providers = { consul: { address: consul.address } }
+  const pools = { web: { check: PATIENT_CHECK, from: { consul: 'web' } } }
+  tier.balancer({}, { providers }, undefined, { pools })
+  const fixed = server(tier, consul, 2)
+  const replicas = server(tier, consul, 3, { port: 'auto', replicas: 2 })
+  await untilListed(consul, 3)
+  await untilAnswering(tier, 'web-2', 'web-3')
+  const load = loadOn(tier)
+
+  await tier.ask(fixed, 'restart', 'web')
+  await tier.ask(replicas, 'restart', 'web')
+  await apply(tier, replicas, '"replicas": 2', '"replicas": 1')
+  await untilListed(consul, 2)
+  await tier.signal('web-2', 'TERM')
+  await fixed.process.exited
+  expect(await consul.api('GET', 'agent/services')).not.toHaveProperty(['web-2:3000'])
+  await untilAnswering(tier, 'web-3')
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+})
+
+test('a server that a balancer sees in the ring and in Consul can be drained, restart and leave', async () => {
+  await using tier = await Tier.open()
+  const consul = await Consul.start(tier)
+  const providers = { consul: { address: consul.address } }
+  const pools = { web: { check: PATIENT_CHECK, from: { consul: 'web', ring: true } } }
+  const balancer = tier.balancer({}, { providers }, undefined, { pools })
+  const cluster = { join: [tier.gossip(1)] }
+  const leaving = server(tier, consul, 2, { pool: 'web' }, { cluster })
+  server(tier, consul, 3, { pool: 'web' }, { cluster })
+  await untilListed(consul, 2)
+  await untilAnswering(tier, 'web-2', 'web-3')
+  await until(async () => (await tier.ask(balancer, 'members')).includes('web-2'))
+  const load = loadOn(tier)
+
+  await eventually(() => tier.ask(balancer, 'drain', 'web-2'), Boolean)
+  await untilListed(consul, 1)
+  await tier.ask(balancer, 'drain', '--undo', 'web-2')
+  await untilListed(consul, 2)
+  await tier.ask(leaving, 'restart', 'web')
+  await untilListed(consul, 2)
+  await tier.ask(leaving, 'leave')
+  await untilAnswering(tier, 'web-3')
+  await eventually(
+    async () => (await balancer.status()).balancer?.pools[0]?.servers ?? [],
+    servers => servers.length === 1,
+  )
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+})
+
+test('the entry moves to the next agent of Consul, and is deleted at the first one when that is back', async () => {
+  await using tier = await Tier.open()
+  const consul = await Consul.start(tier)
+  const first = await Consul.start(tier, { host: 101, server: consul })
+  const address = [`${tier.ip(99)}:8500`, first.address, consul.address]
+  server(tier, consul, 2, {}, { providers: { consul: { address } } })
+  const nodes = async () =>
+    (await consul.api<Health[]>('GET', 'health/service/web')).map(({ Node }) => Node.Node)
+  await eventually(nodes, names => names.join() === first.name)
+
+  await tier.signal(first.name, 'STOP')
+  await eventually(nodes, names => names.includes(consul.name))
+  await tier.signal(first.name, 'CONT')
+  await eventually(nodes, names => names.join() === consul.name)
+})
+
+test('a token without the right is named, a better one needs no restart, and a frozen Consul holds up no stop', async () => {
+  await using tier = await Tier.open()
+  const consul = await Consul.start(tier, { hasAcls: true })
+  const [weak, good] = [join(tier.directory, 'weak.token'), join(tier.directory, 'good.token')]
+  writeFileSync(weak, await consul.token('service "web" { policy = "read" }'))
+  writeFileSync(good, await consul.token('service "web" { policy = "write" }'))
+  const providers = { consul: { address: consul.address, token_file: weak } }
+  const web = server(tier, consul, 2, { stop: { drain: '1h' } }, { providers })
+  await untilWarning(web, /answers 403.* needs a token with service "web" \{ policy = "write" \}/)
+  const pid = await pidOf(web)
+
+  await apply(tier, web, 'weak.token', 'good.token')
+  await untilListed(consul, 1)
+  expect(await pidOf(web)).toBe(pid)
+
+  await tier.signal(consul.name, 'STOP')
+  await tier.signal('web-2', 'TERM')
+  expect(await web.process.exited).toBe(0)
+  expect(web.process.output).toContain('although a registry may still list it')
+})
+
+test('the entry of a dead host fails its check', async () => {
+  await using tier = await Tier.open()
+  const consul = await Consul.start(tier)
+  server(tier, consul, 2)
+  await untilListed(consul, 1)
+  await tier.signal('web-2', 'KILL')
+  await untilListed(consul, 0)
+})
+
+async function untilAnswering(tier: Tier, ...names: string[]): Promise<void> {
+  await eventually(
+    () => askMany(tier.site),
+    found => found.join() === names.join(),
+  )
+}
