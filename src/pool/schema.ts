@@ -1,6 +1,21 @@
 /** The setting `balancer.pools.NAME.from`. It has one key for each provider. */
-import type * as z from 'zod'
-import { conflict, flag, path, settings } from '../base/schema.ts'
+import * as z from 'zod'
+import { conflict, flag, line, listOf, path, settings } from '../base/schema.ts'
+
+const registryName = line.regex(/^\w[^/]{0,254}$/, 'takes a name such as web, without a slash')
+
+/** A service of Consul or Nomad: its name, or a map with more settings. */
+function taggedService<T extends z.ZodRawShape>(more: T) {
+  const map = settings({
+    service: registryName.describe('The name of the service.'),
+    tags: listOf('takes a tag', line.min(1, 'must not be empty'))
+      .optional()
+      .describe('Only instances that have all these tags.'),
+    ...more,
+  })
+  const short = registryName.transform(service => ({ service }) as z.output<typeof map>)
+  return z.union([short, map], 'takes the name of a service, or a map with "service"').optional()
+}
 
 export const from = settings({
   file: path
@@ -12,6 +27,19 @@ export const from = settings({
     .refine(name => !/\.ya?ml$/.test(name), 'must be JSON; YAML is not supported')
     .optional()
     .describe("A JSON file with targets, in the format of Prometheus's `file_sd`."),
+  consul: taggedService({
+    datacenter: registryName.optional().describe("Default: that of Consul's agent."),
+    nomad_job: registryName
+      .optional()
+      .describe('The job of Nomad that runs the service. Then `scale` sets its count.'),
+    nomad_group: line.optional().describe('Only if several groups of that job have the service.'),
+  }).describe("A service in Consul's catalog."),
+  nomad: taggedService({
+    datacenter: registryName.optional().describe('Only instances there. Default: all of the region.'),
+    namespace: registryName.optional().describe('Default: `NOMAD_NAMESPACE`, or `default`.'),
+    job: registryName.optional().describe('For `scale`, if several jobs have the service.'),
+    group: line.optional().describe('For `scale`, if several groups of the job have the service.'),
+  }).describe('A service that jobs register in Nomad itself.'),
   ring: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),

@@ -35,6 +35,12 @@ const OWN = [
   'labels.pools',
   'old_workers.max',
   'pools.<name>.from.file',
+  ...['service', 'tags', 'datacenter', 'nomad_job', 'nomad_group'].map(
+    key => `pools.<name>.from.consul.${key}`,
+  ),
+  ...['service', 'tags', 'datacenter', 'namespace', 'job', 'group'].map(
+    key => `pools.<name>.from.nomad.${key}`,
+  ),
   'pools.<name>.from.ring',
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',

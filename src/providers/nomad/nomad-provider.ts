@@ -1,0 +1,121 @@
+/** The provider `nomad`: the services that jobs register with `provider = "nomad"`. */
+import * as z from 'zod'
+import type { From } from '../../pool/schema.ts'
+import { asDraining, hasTags, readInstances, stepsTo, without } from '../instances.ts'
+import type { PoolContext, StartProvider } from '../provider.ts'
+import type { Entries, Registry } from '../registry.ts'
+import { followRegistry } from '../registry-provider.ts'
+import { jobPath, NomadApi } from './nomad-api.ts'
+import { NomadWorkload } from './nomad-workload.ts'
+
+type Wish = NonNullable<From['nomad']>
+
+/** A list waits for the question why allocations have gone. A usual `shutdown_delay` is longer. */
+const LOOKUP_MS_MAX = 1_500
+const JOBS_MAX = 16
+
+/** The list has no health. It has a task before that listens, so only the balancer's probe and checks decide. */
+const Registration = z
+  .object({
+    ID: z.string(),
+    JobID: z.string(),
+    AllocID: z.string(),
+    Datacenter: z.string(),
+    Address: z.string(),
+    Port: z.number(),
+    Tags: z.array(z.string()).nullish(),
+  })
+  .transform(given => ({
+    id: given.ID,
+    name: `${given.JobID}-${given.AllocID.slice(0, 8)}`,
+    host: given.Address,
+    port: given.Port || undefined,
+    state: 'ready' as const,
+    tags: given.Tags ?? [],
+    job: given.JobID,
+    allocation: given.AllocID,
+    datacenter: given.Datacenter,
+  }))
+type Registration = z.output<typeof Registration>
+
+const Allocations = z.array(
+  z.object({ ID: z.string(), DesiredStatus: z.string(), ClientStatus: z.string() }),
+)
+
+export const startNomadProvider: StartProvider<Wish> = (wish, context, scope) =>
+  followRegistry(new NomadRegistry(wish, context), context, scope)
+
+class NomadRegistry implements Registry {
+  readonly provider = 'nomad'
+  readonly list: string
+  readonly workload: NomadWorkload
+  readonly #wish: Wish
+  readonly #api: NomadApi
+  /** The instances of the last list. */
+  #listed: readonly Registration[] = []
+
+  constructor(wish: Wish, context: PoolContext) {
+    this.list = `Nomad's service ${wish.service}`
+    this.#wish = wish
+    this.#api = new NomadApi(context, wish.namespace)
+    const keys = { job: 'from.nomad.job', group: 'from.nomad.group' }
+    this.workload = new NomadWorkload(this.#api, { ...wish, keys }, context.clock)
+  }
+
+  async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
+    const { service, tags, datacenter } = this.#wish
+    const path = `/v1/service/${encodeURIComponent(service)}`
+    for await (const { items } of this.#api.follow({ path, signal })) {
+      const { all, refused } = readInstances(items, Registration)
+      const entries = all.filter(
+        instance =>
+          hasTags(instance, tags) && (datacenter ?? instance.datacenter) === instance.datacenter,
+      )
+      const draining = [
+        ...asDraining(
+          await this.#stoppedOf(without(this.#listed, all), signal),
+          'stops its allocation',
+        ),
+        ...asDraining(
+          without(without(this.#listed, entries), without(this.#listed, all)),
+          'has taken its tag away',
+        ),
+      ]
+      this.#listed = entries
+      this.workload.noteJobs(entries.map(({ job }) => job))
+      const isScaledToZero = items.length === 0 && (await this.workload.isScaledToZero(signal))
+      const whyEmpty =
+        all.length > 0
+          ? 'no instance fits tags and datacenter in from.nomad'
+          : `no running job in namespace ${this.#api.namespace} registers it with provider = "nomad"`
+      yield* stepsTo({ entries, refused, whyEmpty, isScaledToZero }, draining)
+    }
+  }
+
+  /**
+   * Returns those instances whose allocations Nomad stops on purpose. The others may be on a node that is only cut off,
+   * or Nomad has lost its data.
+   */
+  async #stoppedOf(gone: readonly Registration[], signal: AbortSignal): Promise<Registration[]> {
+    const jobs = [...new Set(gone.map(({ job }) => job))].slice(0, JOBS_MAX)
+    const request = { query: { all: 'true' }, timeoutMs: LOOKUP_MS_MAX, signal }
+    const answers = await Promise.all(
+      jobs.map(job =>
+        this.#api.ask({ ...request, path: jobPath(job, '/allocations') }, Allocations).catch(() => []),
+      ),
+    )
+    const stopped = new Set(
+      answers
+        .flat()
+        .filter(isStopped)
+        .map(({ ID }) => ID),
+    )
+    return gone.filter(({ allocation }) => stopped.has(allocation))
+  }
+}
+
+/** Nomad also wants to stop the allocations of a lost node. */
+function isStopped({ DesiredStatus, ClientStatus }: z.output<typeof Allocations>[number]): boolean {
+  if (ClientStatus === 'lost' || ClientStatus === 'unknown') return false
+  return DesiredStatus !== 'run' || ClientStatus === 'complete' || ClientStatus === 'failed'
+}
