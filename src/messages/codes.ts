@@ -221,8 +221,7 @@ export type EngineWarning = { readonly pool: string } & (
       readonly workload: string
       readonly replicas: number
       readonly wanted: number
-    } & /** `by` names another autoscaler, or a deployment. */
-    (
+    } /** `by` names another autoscaler, or a deployment. */ & (
       | { readonly code: 'scale-engine-taken' | 'scale-engine-waits'; readonly by: string }
       | { readonly code: 'scale-engine-undone' }
       | { readonly code: 'scale-engine-missing'; readonly servers: number; readonly forMs: number }

@@ -27,7 +27,7 @@ interface Wish {
   readonly from: unknown
   readonly port: number
   readonly usesTls: boolean
-  /** Its settings in the section `providers`. A change starts the provider again. */
+  /** The whole section `providers`, because `consul` also uses `nomad`. A change starts the provider again. */
   readonly access: unknown
 }
 
@@ -242,7 +242,7 @@ function wishesIn(
         from: value,
         port,
         usesTls: Boolean(server_tls),
-        access: settings[name],
+        access: settings,
       })),
   )
 }

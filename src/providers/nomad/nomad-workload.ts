@@ -106,22 +106,24 @@ export class NomadWorkload implements Workload {
     }
   }
 
-  /** Goes only as far as the group's block `scaling` allows. @throws if the group is at that limit */
+  /** @throws also if the group's block `scaling` forbids the number. Then the group is at that limit */
   async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
     const { job, group } = await this.#find(signal)
     const { Min = 0, Max = replicas } = group.Scaling ?? {}
     const Count = Math.max(Min, Math.min(Max, replicas))
-    if (Count === group.Count && Count !== replicas)
-      throw new Error(
-        `its block "scaling" allows only ${Min} to ${Max} replicas; give the pool's scale the same min and max`,
-      )
-    if (Count === group.Count) return // each call makes a new version of the job
     const body = { Count, Target: { Group: group.Name }, Message: 'set by Muster' }
     const request = { method: 'POST', path: jobPath(job.ID, '/scale'), body, signal }
-    await this.#api.ask(request, z.unknown(), 'scale-job').catch((failure: unknown) => {
-      // The next `observe` names that deployment.
-      if (!(failure instanceof StatusError && failure.body.includes('active deployment'))) throw failure
-    })
+    // Each call makes a new version of the job.
+    if (Count !== group.Count)
+      await this.#api.ask(request, z.unknown(), 'scale-job').catch((failure: unknown) => {
+        // The next `observe` names that deployment.
+        if (!(failure instanceof StatusError && failure.body.includes('active deployment')))
+          throw failure
+      })
+    if (Count !== replicas)
+      throw new Error(
+        `the block "scaling" of Nomad's job allows only ${Min} to ${Max} replicas; give the pool's scale the same min and max`,
+      )
   }
 
   /** False also if that is not known soon. Never throws. */
