@@ -51,6 +51,8 @@ export const providers = {
   }).describe('Default: `NOMAD_ADDR` and the other variables of Nomad.'),
 
   kubernetes: connection('The API servers, such as `https://10.0.0.8:6443`.', {
+    kubeconfig: path.optional().describe('A kubeconfig. It is read for each request.'),
+    context: line.min(1, 'must not be empty').optional().describe('Default: its `current-context`.'),
     token_file: tokenFile,
   }).describe('Default: `KUBECONFIG`, the service account of the pod, or `~/.kube/config`.'),
 

@@ -122,6 +122,7 @@ const RULES: Readonly<Record<string, Rule>> = {
   'balancer.pools.*.balance': { ...UNKNOWN, isHarmless: value => !String(value).startsWith('hash') },
   'balancer.pools.*.from.file': FILE,
   ...copied('balancer.pools.*.from', 'consul nomad'),
+  'balancer.pools.*.from.kubernetes': COPIED,
   'balancer.pools.*.error_page': FILE,
   'balancer.pools.*.server_tls.ca': { ...FILE, isHarmless: oneOf('@system-ca') },
   'balancer.pools.*.scale': { why: 'command' },

@@ -1,6 +1,6 @@
 /** The setting `balancer.pools.NAME.from`. It has one key for each provider. */
 import * as z from 'zod'
-import { conflict, flag, line, listOf, path, settings } from '../base/schema.ts'
+import { conflict, flag, line, listOf, path, port, settings, text } from '../base/schema.ts'
 
 const registryName = line.regex(/^\w[^/]{0,254}$/, 'takes a name such as web, without a slash')
 
@@ -16,6 +16,24 @@ function taggedService<T extends z.ZodRawShape>(more: T) {
   const short = registryName.transform(service => ({ service }) as z.output<typeof map>)
   return z.union([short, map], 'takes the name of a service, or a map with "service"').optional()
 }
+
+const kubernetesService = text.regex(
+  /^(?:[a-z\d][a-z\d-]{0,62}\/)?[a-z\d][a-z\d-]{0,62}$/,
+  'takes a service such as api or prod/api. With a port: { service: prod/api, port: http }',
+)
+const kubernetes = settings({
+  service: kubernetesService.describe(
+    '`NAMESPACE/NAME`, or `NAME` in the namespace of the context or the pod.',
+  ),
+  port: z
+    .union([port, text.regex(/^(?!\d+$)[a-z\d-]{1,63}$/)], 'takes the name or the number of a port')
+    .optional()
+    .describe('The name or the number of a port of the service, if it has several.'),
+  deployment: text
+    .regex(/^[a-z\d][a-z\d.-]{0,252}$/, "takes a deployment in the service's namespace, such as api")
+    .optional()
+    .describe('The deployment for `scale`. Default: the one whose pods the service selects.'),
+})
 
 export const from = settings({
   file: path
@@ -40,6 +58,16 @@ export const from = settings({
     job: registryName.optional().describe('For `scale`, if several jobs have the service.'),
     group: line.optional().describe('For `scale`, if several groups of the job have the service.'),
   }).describe('A service that jobs register in Nomad itself.'),
+  kubernetes: z
+    .union(
+      [
+        kubernetesService.transform((service): z.output<typeof kubernetes> => ({ service })),
+        kubernetes,
+      ],
+      'takes a service such as prod/api, or a map with "service"',
+    )
+    .optional()
+    .describe('A service of Kubernetes, such as `prod/api`, or a map.'),
   ring: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),

@@ -11,6 +11,8 @@ export const STARTERS: Starters = {
   file: async (...args) => (await import('./file/file-provider.ts')).startFileProvider(...args),
   consul: async (...args) => (await import('./consul/consul-provider.ts')).startConsulProvider(...args),
   nomad: async (...args) => (await import('./nomad/nomad-provider.ts')).startNomadProvider(...args),
+  kubernetes: async (...args) =>
+    (await import('./kubernetes/kubernetes-provider.ts')).startKubernetesProvider(...args),
 }
 
 /** The registries that a service can name in `register`. Each is loaded only if it is used. */

@@ -41,6 +41,7 @@ const OWN = [
   ...['service', 'tags', 'datacenter', 'namespace', 'job', 'group'].map(
     key => `pools.<name>.from.nomad.${key}`,
   ),
+  ...['service', 'port', 'deployment'].map(key => `pools.<name>.from.kubernetes.${key}`),
   'pools.<name>.from.ring',
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',

@@ -1,0 +1,66 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import type { ProviderSettings } from '../../config/index.ts'
+import { connectToKubernetes } from './connection.ts'
+
+let home: string
+
+beforeEach(() => {
+  home = mkdtempSync(join(tmpdir(), 'kubeconfig-'))
+  mkdirSync(join(home, '.kube'))
+  writeFileSync(join(home, '.kube/token'), 'from-file\n')
+})
+afterEach(() => rmSync(home, { recursive: true }))
+
+const write = (user: string, cluster = 'server: "https://10.0.0.8:6443"') =>
+  writeFileSync(
+    join(home, '.kube/config'),
+    `current-context: a
+contexts: [{ name: a, context: { cluster: a, user: a } }]
+clusters: [{ name: a, cluster: { ${cluster} } }]
+users: [{ name: a, user: { ${user} } }]`,
+  )
+const connect = (kubernetes: ProviderSettings['kubernetes'] = {}) =>
+  connectToKubernetes({ settings: { kubernetes }, env: { HOME: home } })
+
+test('the kubeconfig in the home is the default, and its tokenFile beats its token', async () => {
+  write('token: inline, tokenFile: token, exec: null')
+  expect(await connect()).toMatchObject({
+    endpoints: [{ name: '10.0.0.8:6443', usesTls: true }],
+    headers: { authorization: 'Bearer from-file' },
+    namespace: 'default',
+  })
+})
+
+test.each(['exec', 'auth-provider', 'as'])(
+  'a user with %s is refused, until token_file replaces it',
+  async key => {
+    write(`${key}: something`)
+    await expect(connect()).rejects.toThrow(
+      new RegExp(`has "${key}", .* set providers.kubernetes.token_file`),
+    )
+    const { headers } = await connect({ token_file: join(home, '.kube/token') })
+    expect(headers['authorization']).toBe('Bearer from-file')
+  },
+)
+
+test('a cluster with proxy-url is refused', async () => {
+  write('token: a', 'server: "https://10.0.0.8", proxy-url: "socks5://localhost:1080"')
+  await expect(connect()).rejects.toThrow('has "proxy-url", which Muster does not support')
+})
+
+test('the token of the home goes neither to another address, nor over plain HTTP', async () => {
+  write('token: secret')
+  expect((await connect({ address: ['10.0.0.9'] })).headers).not.toHaveProperty('authorization')
+  write('token: secret', 'server: "http://10.0.0.8:8001"')
+  expect((await connect()).headers).not.toHaveProperty('authorization')
+})
+
+test('a missing or broken kubeconfig gets a sentence without its content', async () => {
+  await expect(connect()).rejects.toThrow('no API server is known')
+  await expect(connect({ kubeconfig: join(home, 'other') })).rejects.toThrow('other does not exist')
+  write('token: "secret')
+  await expect(connect()).rejects.toThrow(/^\S+ is no kubeconfig; "kubectl config view" says why$/)
+})

@@ -1,0 +1,33 @@
+/** A cluster of Kubernetes with the rights that the docs give, and pods that run the sample application. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { Hosts } from '../../lab/harness/hosts.ts'
+import { Kubernetes, PODS, SERVICES } from '../../lab/harness/kubernetes.ts'
+import type { Tier } from '../../lab/harness/tier.ts'
+
+const DOCS = readFileSync(join(import.meta.dirname, '../../docs/providers.md'), 'utf8')
+/** The Role and its binding, exactly as the docs have them. */
+export const ROLE = /```yaml\n(apiVersion: rbac[^`]+)```/.exec(DOCS)?.[1] ?? ''
+export const ROLE_WITHOUT_SCALE = ROLE.replace(/ *# Only for scale[^]*?(?=---)/, '')
+
+export const POD_HOSTS = [2, 3, 4, 5, 6, 7, 8, 9]
+export const openHosts = () => Hosts.open([1, ...POD_HOSTS], 'lan')
+
+export async function startCluster(tier: Tier, role: string): Promise<Kubernetes> {
+  const cluster = await Kubernetes.start(tier)
+  await cluster.apply(role)
+  return cluster
+}
+
+/** By default, it selects the label `app: NAME`, and leads from port 80 to 3000. */
+export async function addService(cluster: Kubernetes, name: string, spec: object = {}): Promise<void> {
+  const usual = { selector: { app: name }, ports: [{ port: 80, targetPort: 3000 }] }
+  await cluster.ask('POST', SERVICES, { metadata: { name }, spec: { ...usual, ...spec } })
+}
+
+/** Adds a pod that is ready. `web-2` gets the label `app: web`. */
+export async function addPod(cluster: Kubernetes, name: string, ips: string[], container?: object) {
+  const { metadata, spec } = cluster.podOf({ app: name.replace(/-\w+$/, '') }, container)
+  await cluster.ask('POST', PODS, { metadata: { ...metadata, name }, spec })
+  await cluster.report(name, ips)
+}
