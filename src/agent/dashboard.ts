@@ -127,7 +127,8 @@ export class Dashboard {
     balancing: Balancing | undefined,
   ): Promise<Pick<NewKey, 'address' | 'origin' | 'problems'>> {
     const { api, dashboard } = this.#config
-    const problems = balancing === undefined ? [notBalancerText(serf)] : []
+    const isForTraefik = role === 'metrics' && api.traefik !== undefined
+    const problems = balancing === undefined && !isForTraefik ? [notBalancerText(serf)] : []
     let own = addressOf(this.#config)
     const failure = await this.#listen()
     if (own !== undefined && failure !== undefined) {

@@ -49,6 +49,7 @@ import {
   replaceOutdatedServices,
 } from './components/services.ts'
 import { shareSettings } from './components/shared-settings.ts'
+import { feedTraefik } from './components/traefik.ts'
 
 /**
  * Starts the parts of the agent, one in each line. A new capability is one more line.
@@ -83,6 +84,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const stickTables = await shareStickTables(node, balancing)
   const addresses = await shareAddresses(node, balancing, stickTables)
   await callFailoverHook(node, { balancing, addresses })
+  await feedTraefik(node)
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)

@@ -172,6 +172,18 @@ export const ROUTES = {
     format: 'metrics',
     isForBalancers: true,
   },
+  'GET /v1/traefik': {
+    summary:
+      "Returns the servers of the ring for Traefik's HTTP provider. Needs `api.traefik`. The status is 503 until the agent knows the ring.",
+    rights: ['socket', 'metrics'],
+    query: z.object({
+      user: params.optionalText.describe(
+        'A key sets it. With a user, stopping services count the request as one of Traefik.',
+      ),
+    }),
+    answer: 'TraefikDocument',
+    showsSecrets: true,
+  },
 
   'POST /v1/drain': {
     summary:

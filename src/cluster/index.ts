@@ -15,7 +15,7 @@ export {
   type PeerQueries,
   peerQueries,
 } from './peers/queries.ts'
-export { balancersIn, hostsOf, otherBalancers } from './tags/balancers.ts'
+export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './tags/balancers.ts'
 export { type Caller, callersOf, callerTags } from './tags/callers.ts'
 export {
   type Endpoint,

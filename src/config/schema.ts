@@ -11,6 +11,7 @@ import {
   path,
   port,
   section,
+  settings,
   text,
 } from '../base/schema.ts'
 import { balancer } from '../haproxy/config/schema.ts'
@@ -105,6 +106,22 @@ export const FileSchema = z.strictObject({
       .optional()
       .describe(
         'Serve the API also on this TCP address. Each request needs a key from `muster dashboard`.',
+      ),
+    traefik: z
+      .union(
+        [
+          z.literal(true).transform(() => ({ checks: {} as Record<string, string> })),
+          settings({
+            checks: mapOf(text.regex(/^\/[!-~]*$/, 'takes a path such as /health'))
+              .default({})
+              .describe("The path of Traefik's health check, by pool. Default: none."),
+          }),
+        ],
+        'takes true, or a map of settings',
+      )
+      .optional()
+      .describe(
+        "Serve the ring's servers to Traefik's HTTP provider ([providers.md](providers.md#traefik)). Traefik asks at `listen`.",
       ),
     peer_port: z
       .union([z.literal(false), port], 'takes a port, or false')

@@ -1,13 +1,22 @@
-import { type Clock, formatCount, type Log, messageOf, sleep, sumOf } from '../base/index.ts'
+import {
+  type Address,
+  type Clock,
+  formatCount,
+  type Log,
+  messageOf,
+  sleep,
+  sumOf,
+} from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   type Drainer,
   PATIENT_DRAIN_MS,
   type ServiceStatus,
+  stopDelayOf,
   type Supervisor,
 } from '../supervisor/index.ts'
-import { balancersIn, type NodeTags, type PeerQueries } from '../cluster/index.ts'
+import { balancersIn, type NodeTags, type PeerQueries, traefikAgentsIn } from '../cluster/index.ts'
 import { toSentence, type Warning } from '../messages/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {
@@ -19,6 +28,7 @@ import {
   type ServiceDrainRequest,
 } from './queries.ts'
 import { type ServiceUse, waitUntilUnused } from './service-drain.ts'
+import { waitForTraefik } from './traefik.ts'
 
 /** Maximum wait for the last requests, after the service is out of traffic. */
 const OUT_MS = 5_000
@@ -28,6 +38,7 @@ const LAST_OUT_MS = 500
 const CLOSE_AFTER_MS = 1_000
 const CLOSE_TRIES_MAX = 3
 const LOG_AFTER_MS = 1_000
+const TRAEFIK_LOG_AFTER_MS = 3_000
 const LOG_INTERVAL_MS = 10_000
 /** The pause between two questions whether a service may stop. */
 const TURN_POLL_MS = 500
@@ -131,6 +142,7 @@ export class LeavingServices implements Drainer {
     const course: DrainCourse = { unfinished: 0, failedBefore: new Map() }
     this.courses.set(name, course)
     const untilMs = clock.nowMs() + spec.stop.drain
+    let leavingTraefik: Promise<void> | undefined
     try {
       const wasInTraffic = !tags.isDraining(service)
       tags.drain(name, instance.id)
@@ -147,6 +159,7 @@ export class LeavingServices implements Drainer {
         await this.#waitPatiently(service, request, drainMs, service.patience, signal)
       else await this.#waitUntilUnused(service, request, drainMs, signal)
       tags.withdraw(name, instance.id)
+      leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
       if (signal.aborted || balancersIn(serf).length === 0) return
       const outMs = isCut ? LAST_OUT_MS : OUT_MS
       const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
@@ -159,7 +172,27 @@ export class LeavingServices implements Drainer {
     } finally {
       this.warnings.delete(name)
       course.waitsFor = undefined
+      await leavingTraefik
     }
+  }
+
+  /** Traefik does not tell its open requests, so they get `stop.delay`. Never rejects. */
+  async #leaveTraefik(
+    { name, spec }: ServiceStatus,
+    address: Address,
+    untilMs: number,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { serf, clock, log } = this.#deps
+    if (signal.aborted || traefikAgentsIn(serf).length === 0) return
+    const slow = clock.after(TRAEFIK_LOG_AFTER_MS, () =>
+      log.info({ service: name }, 'waiting until Traefik has fetched its servers without the service'),
+    )
+    const agents = await waitForTraefik(address, untilMs, this.#deps, signal)
+    slow.cancel()
+    if (agents.length > 0)
+      log.warn({ service: name, agents }, 'stopping the service although Traefik may still use it')
+    await sleep(clock, stopDelayOf(spec), signal).catch(() => undefined)
   }
 
   /** A balancer probes a new server before it uses it. Until then the ring needs the old replica. */

@@ -143,6 +143,14 @@ export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
   timeoutMs: QUERY_MS,
 }
 
+/** Asks an agent with `api.traefik` whether its Traefik still has a stopping service. */
+export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
+  name: 'traefik-use',
+  request: row<Address>({ ip: IP, port: PORT }),
+  answer: jsonObject<{ readonly isInUse: boolean }>({ isInUse: ['u', trueOrAbsent] }),
+  timeoutMs: ANSWER_MS,
+}
+
 /** Asks about a service's place in its pool. */
 export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
   name: 'pool',

@@ -21,6 +21,7 @@ export const REGISTRARS: Registrars = {
 }
 
 export const loadRegistrations = async () => (await import('./registrations.ts')).Registrations
+export const loadTraefikFeed = async () => (await import('./traefik/traefik-feed.ts')).TraefikFeed
 
 export { type ContainerWatcher, watchContainers } from './docker/container-watcher.ts'
 export { DockerProvider } from './docker/docker-provider.ts'

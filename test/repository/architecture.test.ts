@@ -209,6 +209,7 @@ const order: Record<string, readonly string[]> = {
     'swarm',
     'etcd',
     'zookeeper',
+    'traefik',
   ],
   drain: ['drivers', '.'],
   scaling: ['drivers', '.', 'orchestrators'],

@@ -38,6 +38,7 @@ export function createTags({ config, log }: HostContext, supervisor: Supervisor)
     supervisor,
     file: tags_file === undefined ? undefined : new TagsFile(tags_file),
     isMainOfContainer: isMainOfContainer(),
+    feedsTraefik: config.api.traefik !== undefined,
   })
   announceFirstShares(supervisor, tags)
   return tags

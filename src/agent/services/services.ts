@@ -20,6 +20,7 @@ import {
   balancersIn,
   type NodeTags,
   type PeerQueries,
+  traefikAgentsIn,
   untilStarted,
 } from '../../cluster/index.ts'
 import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
@@ -470,7 +471,8 @@ async function untilRingIsBack(
   const found = new AbortController()
   const check = () => {
     const alive = serf.members().filter(({ status }) => status === 'alive')
-    if (alive.length > 1 && balancersIn(serf).length > 0) found.abort()
+    const hasBalancer = balancersIn(serf).length + traefikAgentsIn(serf).length > 0
+    if (alive.length > 1 && hasBalancer) found.abort()
   }
   const stop = serf.onChange(check)
   check()

@@ -12,6 +12,7 @@ export const command: CommandSpec = {
   options: [
     option('--view', 'a link for a screen that may only read, for 30 days'),
     option('--metrics', 'a lasting key for Prometheus, with the lines for prometheus.yml'),
+    option('--traefik', 'the same for Traefik, with the lines for traefik.yml'),
     option('--list', 'list the keys of this host'),
     option('--revoke <WHICH>', 'end the key with this id, the keys of this user, or all'),
   ],
@@ -23,6 +24,7 @@ export const command: CommandSpec = {
 export interface DashboardOptions extends ApiOptions {
   readonly view?: boolean
   readonly metrics?: boolean
+  readonly traefik?: boolean
   readonly list?: boolean
   readonly revoke?: string
 }
@@ -31,14 +33,16 @@ export interface DashboardOptions extends ApiOptions {
 const TUNNEL_PORT = 7375
 
 async function runDashboard(options: DashboardOptions): Promise<void> {
-  const { view, metrics, list, revoke } = options
-  if ([view, metrics, list, revoke].filter(given => given !== undefined).length > 1)
-    throw new UsageError('give only one of --view, --metrics, --list and --revoke')
+  const { view, metrics, traefik, list, revoke } = options
+  if ([view, metrics, traefik, list, revoke].filter(given => given !== undefined).length > 1)
+    throw new UsageError('give only one of --view, --metrics, --traefik, --list and --revoke')
   if (list) return await listKeys(options)
   if (revoke !== undefined) return await revokeKeys(options, revoke)
-  const role = metrics ? 'metrics' : view ? 'viewer' : 'operator'
+  const role = metrics || traefik ? 'metrics' : view ? 'viewer' : 'operator'
   const key = await apiRequest(socketOf(options), 'POST /v1/keys', { role, user: userName() })
-  if (formatOf(options) === 'json') return printJson(metrics ? key : { ...key, link: linkOf(key) })
+  if (formatOf(options) === 'json')
+    return printJson(role === 'metrics' ? key : { ...key, link: linkOf(key) })
+  if (traefik) return printTraefik(key)
   for (const problem of key.problems) printMessage(printable(problem))
   if (metrics) return printMetrics(key)
   // Standard output has only the link, for scripts.
@@ -80,10 +84,28 @@ function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
     `    static_configs: [{ targets: ["${target ?? new URL(origin).host}"], labels: { job: muster } }]`,
   ]
   print(lines.join('\n'))
-  printMessage(`\nThese lines are for prometheus.yml. The key allows only GET /metrics on this host.`)
+  printMessage(
+    `\nThese lines are for prometheus.yml. The key allows only GET /metrics and GET /v1/traefik on this host.`,
+  )
   printMessage(`It lasts until: muster dashboard --revoke ${id}`)
   if (target !== undefined && /^(127\.|\[::1\])/.test(target))
     printMessage('If Prometheus runs on another host, set api.listen, and use that address.')
+}
+
+function printTraefik({ id, secret, address, origin, problems }: NewKey): void {
+  const base = address === undefined ? origin : `http://${formatAddress(fromThisHost(address))}`
+  const lines = [
+    'providers:',
+    '  providersThrottleDuration: 100ms',
+    '  http:',
+    `    endpoint: "${base}/v1/traefik"`,
+    '    pollInterval: 1s',
+    `    headers: { Authorization: "Bearer ${secret}" }`,
+  ]
+  print(lines.join('\n'))
+  for (const problem of problems) printMessage(printable(problem))
+  printMessage('\nThese lines are for traefik.yml. They need api.traefik in muster.yaml.')
+  printMessage(`The key may only read. It lasts until: muster dashboard --revoke ${id}`)
 }
 
 async function listKeys(options: DashboardOptions): Promise<void> {

@@ -1,5 +1,5 @@
 import type { Engine } from '../../serf/index.ts'
-import { isBalancer, scaledServicesIn } from './tags.ts'
+import { isBalancer, scaledServicesIn, TRAEFIK_TAG } from './tags.ts'
 
 /** Returns the names of all alive balancers. This node can be one of them. */
 export function balancersIn(serf: Pick<Engine, 'members'>): string[] {
@@ -13,6 +13,14 @@ export function balancersIn(serf: Pick<Engine, 'members'>): string[] {
 export function otherBalancers(serf: Pick<Engine, 'members' | 'local'>): string[] {
   const self = serf.local().name
   return balancersIn(serf).filter(name => name !== self)
+}
+
+/** Returns the names of the alive members that have `api.traefik`. This node can be one of them. */
+export function traefikAgentsIn(serf: Pick<Engine, 'members'>): string[] {
+  return serf
+    .members()
+    .filter(member => member.status === 'alive' && TRAEFIK_TAG in member.tags)
+    .map(member => member.name)
 }
 
 /** Returns the names of the alive members that have `scale` for this service, or for any. This node can be one of them. */

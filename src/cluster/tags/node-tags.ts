@@ -9,9 +9,17 @@ import {
   type Supervisor,
 } from '../../supervisor/index.ts'
 import type { TagsFile } from '../drivers/tags-file.ts'
-import { hostsOf, otherBalancers } from './balancers.ts'
+import { hostsOf, otherBalancers, traefikAgentsIn } from './balancers.ts'
 import { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, shortenPoolTag } from './endpoints.ts'
-import { CONTAINER_TAG, isBalancer, poolTag, ROUTES_TAG, shareTag, type Tags } from './tags.ts'
+import {
+  CONTAINER_TAG,
+  isBalancer,
+  poolTag,
+  ROUTES_TAG,
+  shareTag,
+  type Tags,
+  TRAEFIK_TAG,
+} from './tags.ts'
 
 interface OwnEndpoint extends ServiceEndpoint {
   readonly state: 'down' | 'ready' | 'draining'
@@ -23,6 +31,7 @@ interface NodeTagsDeps {
   readonly supervisor: Pick<Supervisor, 'services'>
   readonly file: TagsFile | undefined
   readonly isMainOfContainer?: boolean
+  readonly feedsTraefik?: boolean
 }
 
 /**
@@ -168,7 +177,8 @@ export class NodeTags {
     const running = supervisor.services().flatMap(({ endpoint }) => endpoint ?? [])
     const all = [...running, ...endpointsOf(this.#specs), ...this.#containers]
     const poolTags = new Set([...all.map(({ pool }) => pool), ...scaledPools(this.#specs)].map(poolTag))
-    const isOwn = (key: string) => !poolTags.has(key) && !Object.hasOwn(this.#allScaleTags(), key)
+    const isOwn = (key: string) =>
+      key !== TRAEFIK_TAG && !poolTags.has(key) && !Object.hasOwn(this.#allScaleTags(), key)
     const ownTags = Object.fromEntries(Object.entries(tags).filter(([key]) => isOwn(key)))
     assertTagsFit(ownTags, this.#specs)
     if (!isDeepStrictEqual(ownTags, this.#ownTags)) await file?.write(ownTags)
@@ -190,9 +200,10 @@ export class NodeTags {
     const hosts =
       scaleJson === this.#announcedScaleJson ? [] : hostsOf(this.#serf).filter(name => name !== self)
     this.#announcedScaleJson = scaleJson
+    const forTraefik = traefikAgentsIn(this.#serf).filter(name => name !== self)
     try {
       await this.#serf.setTags(tags, {
-        directTo: [...new Set([...otherBalancers(this.#serf), ...hosts])],
+        directTo: [...new Set([...otherBalancers(this.#serf), ...forTraefik, ...hosts])],
       })
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, 'the new tags are spreading slowly')
@@ -223,7 +234,7 @@ export class NodeTags {
 
   /** The shares come first, because they are set first. Leaves out a part that does not fit, and logs that once. */
   #withFittingScaleTags(): Tags {
-    let tags = this.#ownTags
+    let tags: Tags = { ...this.#ownTags, ...(this.#deps.feedsTraefik && { [TRAEFIK_TAG]: '1' }) }
     for (const part of this.#scaleTags.values()) {
       if (this.#doFitWith({ ...tags, ...part }, [])) tags = { ...tags, ...part }
       else if (!this.#hasWarnedOfScale) {

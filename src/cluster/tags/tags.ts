@@ -11,6 +11,8 @@ export const BALANCER_ROLE = 'balancer'
 export const ROUTES_TAG = 'muster.routes'
 /** The agent is the main process of a container, so its services end with it. */
 export const CONTAINER_TAG = 'muster.container'
+/** Traefik fetches the ring's servers from this member, so stopping services ask it. */
+export const TRAEFIK_TAG = 'muster.traefik'
 
 /** A balancer's numbers of replicas, and the hosts that it has lost. `scale.ts` reads the values. */
 export const WANTED_TAG = 'muster.wanted'

@@ -197,6 +197,8 @@ export interface ClusterFacts {
   readonly failedTogether: number
   /** Names of the alive balancers. */
   readonly balancers: readonly string[]
+  /** True if Traefik fetches the ring's servers from an alive member. */
+  readonly hasTraefik?: boolean
   /** True if this node has a join list, but no other member was found. */
   readonly isAlone: boolean
   readonly warnings: readonly Warning[]

@@ -81,7 +81,7 @@ function isChangedByHand({ server }: Case): boolean {
 function lacksBalancer({ facts, member, service, server }: Case): boolean {
   const hasPool = service?.pool !== undefined || (member?.endpoints.length ?? 0) > 0
   const hasBalancer = facts.balancer !== undefined || facts.cluster.balancers.length > 0
-  return hasPool && server === undefined && !hasBalancer
+  return hasPool && server === undefined && !hasBalancer && facts.cluster.hasTraefik !== true
 }
 
 /** True if an alive member announces nothing, because its service is withdrawn or not ready. */

@@ -7,7 +7,13 @@ import type { JournalQuery } from '../../journal/index.ts'
 import { appliesTo, memberOf, operatorOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
 import { findReplicas } from '../../scaling/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { balancersIn, isHostLocal, otherBalancers, readEndpoints } from '../../cluster/index.ts'
+import {
+  balancersIn,
+  traefikAgentsIn,
+  isHostLocal,
+  otherBalancers,
+  readEndpoints,
+} from '../../cluster/index.ts'
 import type {
   AgentFacts,
   BalancerFacts,
@@ -246,6 +252,7 @@ function clusterFacts(
     failedTogether: countFailedTogether(failed, clock.nowMs()),
     left: members.filter(({ status }) => status === 'left').length,
     balancers: balancersIn(serf),
+    ...(traefikAgentsIn(serf).length > 0 && { hasTraefik: true }),
     isAlone: members.length <= 1 && hasJoinList,
     warnings: [...serf.warnings(), ...warnings(), ...(isQuick ? [] : keyWarnings()), ...differences],
   }
