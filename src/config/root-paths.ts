@@ -100,9 +100,9 @@ function agentCommands({
     ['acme.dns_hook', acme.dns_hook],
     ['balancer.haproxy', balancer?.haproxy],
     ['balancer.failover.hook', balancer?.failover.hook ?? undefined],
-    ...Object.entries(balancer?.pools ?? {}).map(([pool, { scale }]): [string, Command] => [
-      `balancer.pools.${pool}.scale.command`,
-      scale?.command,
+    ...Object.entries(balancer?.pools ?? {}).flatMap(([pool, { scale, from }]): [string, Command][] => [
+      [`balancer.pools.${pool}.scale.command`, scale?.command],
+      [`balancer.pools.${pool}.from.command`, from?.command?.run],
     ]),
   ]
 }

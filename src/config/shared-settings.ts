@@ -123,6 +123,8 @@ const RULES: Readonly<Record<string, Rule>> = {
   'balancer.pools.*.from.file': FILE,
   ...copied('balancer.pools.*.from', 'consul nomad'),
   'balancer.pools.*.from.kubernetes': COPIED,
+  'balancer.pools.*.from.command': { why: 'command' },
+  ...copied('balancer.pools.*', 'from.dns'),
   'balancer.pools.*.error_page': FILE,
   'balancer.pools.*.server_tls.ca': { ...FILE, isHarmless: oneOf('@system-ca') },
   'balancer.pools.*.scale': { why: 'command' },

@@ -53,6 +53,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`no member announced it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} can be used`,
   listed: ({ list }) => say`listed in ${list}`,
+  backup: 'its list gives it a lower priority; it gets requests when no other server does',
   'list-drains': ({ list, why }) => say`${list} ${why}`,
   'list-lost': ({ list }) => say`${list} has lost it, perhaps by mistake; it stays while it answers`,
   'list-lost-down': ({ list }) => say`${list} has lost it, and it has stopped answering`,

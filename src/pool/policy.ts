@@ -1,5 +1,5 @@
 import type { Reason } from './reason.ts'
-import { type Decision, isServing, type Server, type TargetState } from './server.ts'
+import { type Decision, isLastResort, isServing, type Server, type TargetState } from './server.ts'
 
 /** The facts that a decision depends on, besides the server. Times are ms of the clock. */
 export interface DecisionContext {
@@ -52,9 +52,9 @@ export const FAILED_PROBES_MAX = 2 // the default of `check.fall`
  */
 export function decide(server: Readonly<Server>, context: DecisionContext): Decision {
   const decision = decideByLiveness(server, context)
-  const isKeptOut = server.wanted.isOutdated === true && context.currentServing > 0
+  const isKeptOut = isLastResort(server.wanted) && context.currentServing > 0
   return isKeptOut && decision.targetState === 'ready'
-    ? { ...decision, ...keep('drain', { code: 'outdated' }) }
+    ? { ...decision, ...keep('drain', { code: server.wanted.isBackup === true ? 'backup' : 'outdated' }) }
     : decision
 }
 

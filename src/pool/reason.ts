@@ -27,6 +27,8 @@ type Cause =
   | { readonly code: 'emptied'; readonly by: string }
   /** The server's host has missed a deploy, and servers with the new version take traffic. */
   | { readonly code: 'outdated' }
+  /** The server's list gives it a lower priority, and other servers take traffic. */
+  | { readonly code: 'backup' }
   /** An operator has drained the server. */
   | {
       readonly code: 'drained'

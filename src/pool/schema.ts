@@ -1,6 +1,6 @@
 /** The setting `balancer.pools.NAME.from`. It has one key for each provider. */
 import * as z from 'zod'
-import { conflict, flag, line, listOf, path, port, settings, text } from '../base/schema.ts'
+import { conflict, duration, flag, line, listOf, path, port, settings, text } from '../base/schema.ts'
 
 const registryName = line.regex(/^\w[^/]{0,254}$/, 'takes a name such as web, without a slash')
 
@@ -35,6 +35,48 @@ const kubernetes = settings({
     .describe('The deployment for `scale`. Default: the one whose pods the service selects.'),
 })
 
+const interval = duration.refine(ms => ms >= 100 && ms <= 3_600_000, 'takes 100ms to 1h')
+
+const dnsName = line
+  .regex(/^(?=.{1,253}$)(\w[\w-]{0,62}\.)*\w[\w-]{0,62}\.?$/, 'takes a name such as web.example.org. For a port, write { name: …, port: 8080 }')
+  .refine(name => !/^[\d.]+$/.test(name), 'takes a name, not an IP address')
+
+const dnsSettings = settings({
+  name: dnsName.describe('The name. With a dot at its end, `search` of resolv.conf is not used.'),
+  type: z
+    .enum(['A', 'AAAA', 'SRV'], 'takes A, AAAA or SRV')
+    .optional()
+    .describe('Default: SRV if the name begins with `_`. Else A, or AAAA if there is no A.'),
+  port: port.optional().describe("For A and AAAA. Default: the pool's `port`."),
+  interval: interval.prefault('1s').describe('The pause between two questions.'),
+  hold: duration
+    .refine(ms => ms <= 3_600_000, 'takes at most 1h')
+    .prefault('0s')
+    .describe('A record that is gone stays for this time. For name servers that give only some records in each answer.'),
+})
+
+const dns = z
+  .union([dnsName.transform(name => dnsSettings.parse({ name })), dnsSettings], 'takes a name, or a map with name')
+  .transform((given, context) => {
+    const type = given.type ?? (given.name.startsWith('_') ? 'SRV' : undefined)
+    if (type === 'SRV' && given.port !== undefined)
+      context.issues.push(conflict(['port'], 'has no effect, because SRV records have ports'))
+    return { ...given, type }
+  })
+
+const commandLine = line.min(1, 'must not be empty')
+
+const commandSettings = settings({
+  run: commandLine.describe('A command line for `sh`. `$POOL` is the name of the pool.'),
+  interval: interval.prefault('10s').describe('The pause between two runs.'),
+  timeout: interval.prefault('30s').describe('The command is killed after this time.'),
+})
+
+const command = z.union(
+  [commandLine.transform(run => commandSettings.parse({ run })), commandSettings],
+  'takes a command line, or a map with run',
+)
+
 export const from = settings({
   file: path
     .refine(
@@ -68,6 +110,8 @@ export const from = settings({
     )
     .optional()
     .describe('A service of Kubernetes, such as `prod/api`, or a map.'),
+  command: command.optional().describe('A command that prints such a file, for example from the API of a cloud.'),
+  dns: dns.optional().describe('A name with A, AAAA or SRV records.'),
   ring: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),

@@ -3,6 +3,7 @@ import { Guards } from './guards.ts'
 import { memberOf } from './names.ts'
 import { decide, type DecisionContext, FAILED_PROBES_MAX } from './policy.ts'
 import {
+  isLastResort,
   isListed,
   isServing,
   newServer,
@@ -144,7 +145,7 @@ export class ServerTable {
     )
     const announced = this.#count(server => isServing(server) && server.liveness === 'alive')
     const current = this.#count(
-      server => isServing(server) && !server.wanted.isOutdated && server.wanted.state !== 'draining',
+      server => isServing(server) && !isLastResort(server.wanted) && server.wanted.state !== 'draining',
     )
     const pausesLeftByPool = this.#pausesMax()
     const removed: Server[] = []

@@ -62,6 +62,8 @@ export interface WantedServer {
   readonly agent?: 'answers' | 'silent' | 'gone' | undefined
   /** The server's host has missed a deploy. The server gets traffic only as the last resort. */
   readonly isOutdated?: boolean | undefined
+  /** The server's list gives it a lower priority. It gets traffic only as the last resort, too. */
+  readonly isBackup?: boolean | undefined
   /** The server is a container that only its labels have put into the pool. */
   readonly isLabeled?: boolean | undefined
   /** Undefined for a server that was found in HAProxy, until a provider has it. */
@@ -151,6 +153,10 @@ export type TemplateServer = ReturnType<typeof toTemplateServer>
 export function toTemplateServer({ wanted, weight, decision: { targetState } }: Readonly<Server>) {
   const { pool, name, host, ip, port, state } = wanted
   return { pool, name, host, ip, port, weight, state, targetState }
+}
+
+export function isLastResort({ isOutdated, isBackup }: WantedServer): boolean {
+  return isOutdated === true || isBackup === true
 }
 
 /** True if the server comes from a list, not from a member. */

@@ -77,6 +77,7 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
     weight: weight || 1,
     state: isDraining ? 'draining' : 'ready',
     ...(isDraining && { drain: { code: 'list-drains', list, why } }),
+    ...(entry.isBackup === true && { isBackup: true }),
     liveness: state === 'lost' && !isDraining ? 'failed' : 'alive',
   }
 }

@@ -57,6 +57,7 @@ const SavedServers = z.array(
     drain: z
       .object({ code: z.literal('list-drains'), list: z.string(), why: z.string() })
       .exactOptional(),
+    isBackup: z.boolean().exactOptional(),
     liveness: z.enum(['alive', 'failed']),
     source: z.object({ provider: z.string(), list: z.string() }),
   }),

@@ -49,6 +49,8 @@ export interface Entry {
    * is in maintenance or fails its checks. `lost`: the registry has lost touch with its node, so HAProxy's checks decide.
    */
   readonly state: 'ready' | 'draining' | 'lost'
+  /** It gets requests only while no other server takes any. */
+  readonly isBackup?: boolean | undefined
   /** Follows the name of the list in a sentence about a server that drains, such as `has it in maintenance`. */
   readonly why?: string | undefined
 }
