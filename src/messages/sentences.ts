@@ -54,6 +54,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'unclaimed-unread': ({ list }) => say`found in HAProxy; it stays until ${list} can be used`,
   listed: ({ list }) => say`listed in ${list}`,
   backup: 'its list gives it a lower priority; it gets requests when no other server does',
+  'list-new': ({ list }) => say`new in ${list}; it gets requests when it has answered a probe`,
   'list-drains': ({ list, why }) => say`${list} ${why}`,
   'list-lost': ({ list }) => say`${list} has lost it, perhaps by mistake; it stays while it answers`,
   'list-lost-down': ({ list }) => say`${list} has lost it, and it has stopped answering`,

@@ -40,6 +40,8 @@ const PATIENCE_MS = 60_000
 const DETECTION_MS = 30_000
 /** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
 const HANDOVER_MS = 5_000
+/** Nomad and DNS list a server before it listens. For this long, that is no trouble. */
+const START_MS = 30_000
 const DRAIN_POLL_MS = 100
 const UNLISTED_POLL_MS = 250
 
@@ -54,7 +56,10 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
   const decision = decideByLiveness(server, context)
   const isKeptOut = isLastResort(server.wanted) && context.currentServing > 0
   return isKeptOut && decision.targetState === 'ready'
-    ? { ...decision, ...keep('drain', { code: server.wanted.isBackup === true ? 'backup' : 'outdated' }) }
+    ? {
+        ...decision,
+        ...keep('drain', { code: server.wanted.isBackup === true ? 'backup' : 'outdated' }),
+      }
     : decision
 }
 
@@ -78,13 +83,18 @@ function decideAlive(server: Readonly<Server>, context: DecisionContext): Decisi
   const { wanted, isProven } = server
   const { pauseUntilMs, nowMs } = context
   if (wanted.state === 'draining') return keep('drain', wanted.drain ?? { code: 'draining' })
-  if (waitsForProbe(server, context)) return keep('entering', { code: 'unproven' })
+  const list = wanted.source?.list
+  if (waitsForProbe(server, context)) {
+    const startedMs = server.livenessSinceMs + START_MS
+    if (list === undefined || context.stayingServing === 0 || nowMs >= startedMs)
+      return keep('entering', { code: 'unproven' })
+    return { ...keep('entering', { code: 'list-new', list }), recheckAtMs: startedMs }
+  }
   if (pauseUntilMs !== undefined && context.othersServing > 0) {
     // The server is drained, not removed. So sticky clients stay, and HAProxy needs no reload.
     const reason = { code: 'held-out', forMs: pauseUntilMs - nowMs } as const
     return { ...keep('drain', reason), recheckAtMs: pauseUntilMs }
   }
-  const list = wanted.source?.list
   if (list !== undefined) return keep('ready', { code: 'listed', list })
   if (wanted.state === 'ready') return keep('ready', { code: 'announced' })
   return keep('ready', { code: isProven ? 'alive' : 'unchecked' })

@@ -71,9 +71,10 @@ type Cause =
     }
   /**
    * - `listed`: the list has the server
+   * - `list-new`: it has just got the server, which has not answered a probe yet
    * - `unclaimed-unread`: the server is in HAProxy, and stays because the list has not been read yet
    */
-  | { readonly code: 'listed' | 'unclaimed-unread'; readonly list: string }
+  | { readonly code: 'listed' | 'list-new' | 'unclaimed-unread'; readonly list: string }
   /** The list has the server, but not for new requests. `why` follows the list's name in a sentence. */
   | { readonly code: 'list-drains'; readonly list: string; readonly why: string }
   /**

@@ -38,7 +38,10 @@ const kubernetes = settings({
 const interval = duration.refine(ms => ms >= 100 && ms <= 3_600_000, 'takes 100ms to 1h')
 
 const dnsName = line
-  .regex(/^(?=.{1,253}$)(\w[\w-]{0,62}\.)*\w[\w-]{0,62}\.?$/, 'takes a name such as web.example.org. For a port, write { name: …, port: 8080 }')
+  .regex(
+    /^(?=.{1,253}$)(\w[\w-]{0,62}\.)*\w[\w-]{0,62}\.?$/,
+    'takes a name such as web.example.org. For a port, write { name: …, port: 8080 }',
+  )
   .refine(name => !/^[\d.]+$/.test(name), 'takes a name, not an IP address')
 
 const dnsSettings = settings({
@@ -52,11 +55,16 @@ const dnsSettings = settings({
   hold: duration
     .refine(ms => ms <= 3_600_000, 'takes at most 1h')
     .prefault('0s')
-    .describe('A record that is gone stays for this time. For name servers that give only some records in each answer.'),
+    .describe(
+      'A record that is gone stays for this time. For name servers that give only some records in each answer.',
+    ),
 })
 
 const dns = z
-  .union([dnsName.transform(name => dnsSettings.parse({ name })), dnsSettings], 'takes a name, or a map with name')
+  .union(
+    [dnsName.transform(name => dnsSettings.parse({ name })), dnsSettings],
+    'takes a name, or a map with name',
+  )
   .transform((given, context) => {
     const type = given.type ?? (given.name.startsWith('_') ? 'SRV' : undefined)
     if (type === 'SRV' && given.port !== undefined)
@@ -110,7 +118,9 @@ export const from = settings({
     )
     .optional()
     .describe('A service of Kubernetes, such as `prod/api`, or a map.'),
-  command: command.optional().describe('A command that prints such a file, for example from the API of a cloud.'),
+  command: command
+    .optional()
+    .describe('A command that prints such a file, for example from the API of a cloud.'),
   dns: dns.optional().describe('A name with A, AAAA or SRV records.'),
   ring: flag
     .default(false)

@@ -13,7 +13,8 @@ export const STARTERS: Starters = {
   nomad: async (...args) => (await import('./nomad/nomad-provider.ts')).startNomadProvider(...args),
   kubernetes: async (...args) =>
     (await import('./kubernetes/kubernetes-provider.ts')).startKubernetesProvider(...args),
-  command: async (...args) => (await import('./command/command-provider.ts')).startCommandProvider(...args),
+  command: async (...args) =>
+    (await import('./command/command-provider.ts')).startCommandProvider(...args),
   dns: async (...args) => (await import('./dns/dns-provider.ts')).startDnsProvider(...args),
 }
 

@@ -8,13 +8,13 @@ const KEPT_MS = 60_000
 
 /**
  * Keeps servers that a list may have lost by mistake. Consul, etcd, Nomad and Kubernetes all answer with an empty
- * list after a loss of data. So if a list has shrunk to less than half, its lost servers stay for 60 s, and for as
- * long as it is empty. They stay as `failed`: HAProxy's checks decide. A server that was draining never stays. Pure.
+ * list after a loss of data. So if a list has shrunk to less than half, its lost servers stay for as long as it
+ * is empty, and for 60 s after that. They stay as `failed`: HAProxy's checks decide. A server that was draining never stays. Pure.
  */
 export class Losses {
   /** The servers that the last list had, and that did not drain. */
   #listed = new Map<string, WantedServer>()
-  readonly #kept = new Map<string, { readonly server: WantedServer; readonly sinceMs: number }>()
+  readonly #kept = new Map<string, { readonly server: WantedServer; sinceMs: number }>()
   /** The servers that have just gone without a drain, with the time. */
   readonly #gone = new Map<string, number>()
 
@@ -27,6 +27,7 @@ export class Losses {
   observe(servers: readonly WantedServer[], nowMs: number): WantedServer[] {
     const addresses = new Set(servers.map(formatAddress))
     const lost = [...this.#listed].filter(([address]) => !addresses.has(address))
+    const wasEmpty = this.#listed.size === 0
     this.#listed = byAddress(servers)
     for (const [address] of lost) this.#gone.set(address, nowMs)
     for (const [address, atMs] of this.#gone)
@@ -38,9 +39,11 @@ export class Losses {
     else
       for (const [address, server] of lost)
         this.#kept.set(address, { server: { ...server, liveness: 'failed' }, sinceMs: nowMs })
-    for (const [address, { sinceMs }] of this.#kept)
-      if (addresses.has(address) || (this.#listed.size > 0 && nowMs - sinceMs >= KEPT_MS))
+    for (const [address, kept] of this.#kept) {
+      if (wasEmpty) kept.sinceMs = nowMs
+      if (addresses.has(address) || (this.#listed.size > 0 && nowMs - kept.sinceMs >= KEPT_MS))
         this.#kept.delete(address)
+    }
     return [...this.#kept.values()].map(({ server }) => server)
   }
 

@@ -34,7 +34,6 @@ const OWN = [
   'labels.hosts',
   'labels.pools',
   'old_workers.max',
-  'pools.<name>.from.file',
   ...['service', 'tags', 'datacenter', 'nomad_job', 'nomad_group'].map(
     key => `pools.<name>.from.consul.${key}`,
   ),
@@ -42,7 +41,6 @@ const OWN = [
     key => `pools.<name>.from.nomad.${key}`,
   ),
   ...['service', 'port', 'deployment'].map(key => `pools.<name>.from.kubernetes.${key}`),
-  'pools.<name>.from.ring',
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',
   'pools.<name>.outliers',
@@ -137,7 +135,8 @@ const BASE = {
 
 test("each setting of `balancer` changes HAProxy's configuration or command, or is refused", async () => {
   const schema = jsonSchema().properties?.['balancer'] as JsonSchema
-  expect([...OWN, ...Object.keys(SAMPLES)].sort()).toEqual(leaves('', schema).sort())
+  const keys = leaves('', schema).filter(key => !key.startsWith('pools.<name>.from.')) // those are for providers
+  expect([...OWN, ...Object.keys(SAMPLES)].sort()).toEqual(keys.sort())
   const ineffective: string[] = []
   for (const [key, { set, beside = {} }] of Object.entries(SAMPLES)) {
     const without = merged(BASE, beside)

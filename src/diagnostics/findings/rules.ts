@@ -131,7 +131,11 @@ const recentRestarts = ({ service }: Case) =>
   service?.state === 'ready' && service.stateAgeMs <= RECENT_MS ? service.restarts : 0
 const isCrashLoop = (c: Case) => recentRestarts(c) >= CRASHES_MIN
 const isReady = ({ server }: Case) => server?.state === 'ready'
-const isLeaving = ({ server }: Case) => server?.state === 'drain' || server?.state === 'maint'
+/** True if the server's list keeps it out for now, and nothing is wrong. */
+const standsBy = ({ server }: Case) => server?.why === 'list-new' || server?.why === 'backup'
+const isLostByList = ({ server }: Case) => server?.why === 'list-lost-down'
+const isLeaving = (c: Case) =>
+  (c.server?.state === 'drain' || c.server?.state === 'maint') && !standsBy(c) && !isLostByList(c)
 /** True if the server is drained for a while, because it failed too often. */
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'held-out'
 /** True if no member announces the server. A list that is unread has its own finding. */
@@ -194,11 +198,13 @@ export const RULES: readonly Rule[] = [
   ['changed-by-hand', isChangedByHand],
   ['flapping', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
   ['unclaimed', isUnclaimed],
+  ['stands-by', standsBy],
+  ['list-lost', isLostByList],
   ['leaving', c => isLeaving(c) && !isPaused(c) && !isUnclaimed(c) && c.drain === undefined],
   ['not-placed', c => c.server?.state === 'down' && !isPlaced(c) && !isEnteringReplica(c)],
   [failedCheckCode, c => c.server?.state === 'down'],
   ['recovering', isRecovering],
-  ['entering', c => c.server?.state === 'entering' && !isEnteringReplica(c)],
+  ['entering', c => c.server?.state === 'entering' && !isEnteringReplica(c) && !standsBy(c)],
   ['unknown-pool', c => c.server !== undefined && unknownPool(c) !== undefined],
   // servers in traffic
   ['restarted', c => recentRestarts(c) > 0 && !isCrashLoop(c)],

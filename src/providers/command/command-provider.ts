@@ -29,5 +29,9 @@ export function startCommandProvider(
     }
   }
   // The command line is not shown, because it may have a token.
-  return followRegistry({ provider: 'command', list: 'the output of from.command', watch }, context, scope)
+  return followRegistry(
+    { provider: 'command', list: 'the output of from.command', watch },
+    context,
+    scope,
+  )
 }

@@ -80,15 +80,17 @@ class DnsRegistry implements Registry {
     const problems = await this.#lookUp([...new Set(records.map(({ name }) => name))], servers)
     const first = Math.min(...records.map(({ priority }) => priority))
     const entries = records.flatMap(({ name, port, priority, weight }) =>
-      (this.#targets.get(name)?.ips ?? []).map((host): Entry => ({
-        name: `${name.length > NAME_LENGTH_MAX ? name.split('.', 1)[0] : name}:${port}`,
-        host,
-        port,
-        // In RFC 2782, 0 is the lowest weight, and no drain.
-        weight: Math.max(1, weight),
-        state: 'ready',
-        isBackup: priority > first,
-      })),
+      (this.#targets.get(name)?.ips ?? []).map(
+        (host): Entry => ({
+          name: `${name.length > NAME_LENGTH_MAX ? name.split('.', 1)[0] : name}:${port}`,
+          host,
+          port,
+          // In RFC 2782, 0 is the lowest weight, and no drain.
+          weight: Math.max(1, weight),
+          state: 'ready',
+          isBackup: priority > first,
+        }),
+      ),
     )
     return { entries, refused: problems, whyEmpty: 'its SRV record has no target' }
   }
@@ -108,7 +110,10 @@ class DnsRegistry implements Registry {
         const ttlMs = Math.min(TARGET_MS_MAX, ...found.map(({ ttl }) => ttl * 1_000))
         targets.delete(name)
         if (found.length === 0) return `${quoteLine(name)} has no address`
-        targets.set(name, { ips: found.map(({ address }) => address).sort(), dueMs: clock.nowMs() + ttlMs })
+        targets.set(name, {
+          ips: found.map(({ address }) => address).sort(),
+          dueMs: clock.nowMs() + ttlMs,
+        })
         return undefined
       } catch (failure) {
         // After a restart of the agent, the saved list has this target. A list without it would drain it.
@@ -124,8 +129,10 @@ class DnsRegistry implements Registry {
   #withHeld(entries: readonly Entry[]): readonly Entry[] {
     if (this.#from.hold === 0) return entries
     const nowMs = this.#context.clock.nowMs()
-    for (const entry of entries) this.#held.set(`${entry.host} ${entry.port}`, { entry, seenAtMs: nowMs })
-    for (const [key, { seenAtMs }] of this.#held) if (nowMs - seenAtMs > this.#from.hold) this.#held.delete(key)
+    for (const entry of entries)
+      this.#held.set(`${entry.host} ${entry.port}`, { entry, seenAtMs: nowMs })
+    for (const [key, { seenAtMs }] of this.#held)
+      if (nowMs - seenAtMs > this.#from.hold) this.#held.delete(key)
     return [...this.#held.values()].map(({ entry }) => entry)
   }
 }

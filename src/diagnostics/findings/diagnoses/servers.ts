@@ -39,6 +39,16 @@ export const SERVER_DIAGNOSES = {
       return say`${nameAndTraffic(about)}: ${reason}${inHaproxy}${rate}${ifKnown`, last request ${age(traffic?.quietMs)} ago`}`
     },
   },
+  'stands-by': {
+    severity: 'wished',
+    isDetail: true,
+    sentence: about => say`${nameAndTraffic(about)}: ${about.server?.reason}`,
+  },
+  'list-lost': {
+    severity: 'wrong',
+    sentence: about => say`${nameAndTraffic(about)}: ${about.server?.reason}`,
+    headline: is('gone'),
+  },
   entering: {
     severity: 'wrong',
     isVague: true,

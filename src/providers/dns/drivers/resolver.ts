@@ -29,7 +29,9 @@ export class NameServers implements Disposable {
     try {
       if (addresses !== undefined) this.#resolver.setServers(addresses)
     } catch (failure) {
-      throw new Error('providers.dns.address takes IP addresses, with or without a port', { cause: failure })
+      throw new Error('providers.dns.address takes IP addresses, with or without a port', {
+        cause: failure,
+      })
     }
     this.#signal = signal
     signal.addEventListener('abort', this.#cancel)

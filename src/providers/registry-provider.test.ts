@@ -1,0 +1,106 @@
+/** The rules that all registries share. */
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { refusalOf } from '../pool/index.ts'
+import { searchNames } from './dns/search.ts'
+import { toServers } from './entries.ts'
+import { Losses } from './losses.ts'
+import type { Entry } from './registry.ts'
+
+const context = {
+  pool: 'web',
+  port: 3000,
+  list: 'the list',
+  addressOf: () => ({ ip: undefined, failure: 'ENOTFOUND' }),
+}
+const entry = (host: number, more: Partial<Entry> = {}): Entry => ({
+  host: `10.0.0.${host}`,
+  state: 'ready',
+  ...more,
+})
+const serversOf = (...entries: Entry[]) => toServers(entries, context).servers
+const hosts = (...numbers: number[]) => serversOf(...numbers.map(number => entry(number)))
+const numbersOf = (servers: readonly { ip: string }[]) => servers.map(({ ip }) => Number(ip.slice(7)))
+
+test('each hostile entry becomes a server that HAProxy can take, or is named', () => {
+  const hostile = fc.record({
+    name: fc.option(fc.string({ unit: 'binary', maxLength: 200 }), { nil: undefined }),
+    host: fc.oneof(fc.ipV4(), fc.ipV6(), fc.string({ unit: 'binary' }), fc.constant('fe80::1%eth0')),
+    port: fc.option(fc.oneof(fc.nat(70_000), fc.double()), { nil: undefined }),
+    weight: fc.option(fc.oneof(fc.integer(), fc.double()), { nil: undefined }),
+    state: fc.constantFrom('ready', 'draining', 'lost'),
+  })
+  fc.assert(
+    fc.property(hostile, entry => {
+      const { servers, refused } = toServers([entry], context)
+      expect(servers.length + refused.length).toBe(1)
+      expect(servers.map(refusalOf)).toEqual(servers.map(() => undefined))
+      expect(refused.join()).not.toMatch(/\p{Cc}/u)
+    }),
+  )
+})
+
+test('an address that is listed twice is one server, and a name that is listed twice is not used', () => {
+  const twice = [entry(1, { state: 'draining', name: 'old' }), entry(1, { name: 'new' })]
+  const servers = serversOf(...twice, entry(2, { name: 'web' }), entry(3, { name: 'web' }))
+  expect(servers.map(({ name, state }) => `${name} ${state}`)).toEqual([
+    'new ready',
+    '10.0.0.2:3000 ready',
+    '10.0.0.3:3000 ready',
+  ])
+})
+
+test('large weights keep their ratio, and the weight 0 drains', () => {
+  const servers = serversOf(...[1000, 500, 1, 0].map((weight, index) => entry(index, { weight })))
+  expect(servers.map(({ weight, state }) => (state === 'ready' ? weight : state))).toEqual([
+    256,
+    128,
+    1,
+    'draining',
+  ])
+})
+
+test('a list that loses up to half of its servers is believed', () => {
+  expect(new Losses(hosts(1, 2, 3, 4)).observe(hosts(1, 2), 0)).toEqual([])
+  expect(new Losses(hosts(1, 2)).observe(hosts(3, 4), 0)).toEqual([])
+})
+
+test('an empty list keeps its servers for ever, and a short one for a minute from then', () => {
+  const losses = new Losses(hosts(1, 2, 3))
+  expect(numbersOf(losses.observe([], 0))).toEqual([1, 2, 3])
+  expect(numbersOf(losses.observe([], 3_600_000))).toEqual([1, 2, 3])
+  expect(numbersOf(losses.observe(hosts(1), 3_601_000))).toEqual([2, 3])
+  expect(losses.observe(hosts(1), 3_662_000)).toEqual([])
+})
+
+test('leases that expire one after the other do not empty the pool', () => {
+  const losses = new Losses(hosts(1, 2, 3, 4))
+  const kept = [[2, 3, 4], [3, 4], [4], []].map((left, second) =>
+    numbersOf(losses.observe(hosts(...left), second * 1_000)),
+  )
+  expect(kept).toEqual([[], [], [3], [3, 4]])
+})
+
+test('a server that has drained does not stay', () => {
+  const losses = new Losses(hosts(1, 2))
+  expect(
+    losses.observe(serversOf(entry(1, { state: 'draining' }), entry(2, { state: 'draining' })), 0),
+  ).toEqual([])
+  expect(losses.observe([], 1)).toEqual([])
+})
+
+test('short names are searched as resolv.conf says', () => {
+  const pod =
+    'search a.test\nsearch prod.svc.cluster.local svc.cluster.local. # old\noptions ndots:5 edns0\n'
+  expect(searchNames('web.prod', pod)).toEqual([
+    'web.prod.prod.svc.cluster.local',
+    'web.prod.svc.cluster.local',
+    'web.prod',
+  ])
+  expect(searchNames('web.prod.', pod)).toEqual(['web.prod'])
+  expect(searchNames('tasks.web', 'search lan\noptions ndots:0')).toEqual([
+    'tasks.web',
+    'tasks.web.lan',
+  ])
+  expect(searchNames('web', 'domain lan')).toEqual(['web.lan', 'web'])
+})
