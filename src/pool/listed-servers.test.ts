@@ -118,3 +118,17 @@ test("a list that has the address of a failed member's server does not remove it
   ]
   expect(reasonsAt(1, servers)[0]).toBe('ready failed')
 })
+
+test('a server that its registry has lost stays while it works, and stays out after a break', () => {
+  const { table } = poolWith([1], READ)
+  const reasonAt = (nowMs: number, liveness: WantedServer['liveness'], isUp: boolean) => {
+    table.update([{ ...listed(1), liveness }], new Map(), nowMs)
+    table.observe(({ wanted }) => ({ ...wanted, admin: 'ready', isUp, isChecked: true }), nowMs)
+    return table.decide({ nowMs, joinedAtMs: undefined, drainTimeoutMs: 30_000 }).servers[0]?.decision
+      .reason.code
+  }
+  expect(reasonAt(1, 'failed', true)).toBe('list-lost')
+  expect(reasonAt(2, 'failed', false)).toBe('list-lost-down')
+  expect(reasonAt(3, 'failed', true)).toBe('list-lost-down') // it may be a stranger
+  expect(reasonAt(4, 'alive', true)).toBe('unproven')
+})

@@ -34,13 +34,6 @@ const OWN = [
   'labels.hosts',
   'labels.pools',
   'old_workers.max',
-  ...['service', 'tags', 'datacenter', 'nomad_job', 'nomad_group'].map(
-    key => `pools.<name>.from.consul.${key}`,
-  ),
-  ...['service', 'tags', 'datacenter', 'namespace', 'job', 'group'].map(
-    key => `pools.<name>.from.nomad.${key}`,
-  ),
-  ...['service', 'port', 'deployment'].map(key => `pools.<name>.from.kubernetes.${key}`),
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',
   'pools.<name>.outliers',
