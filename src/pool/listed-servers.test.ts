@@ -130,5 +130,5 @@ test('a server that its registry has lost stays while it works, and stays out af
   expect(reasonAt(1, 'failed', true)).toBe('list-lost')
   expect(reasonAt(2, 'failed', false)).toBe('list-lost-down')
   expect(reasonAt(3, 'failed', true)).toBe('list-lost-down') // it may be a stranger
-  expect(reasonAt(4, 'alive', true)).toBe('unproven')
+  expect(reasonAt(4, 'alive', true)).toBe('list-new')
 })
