@@ -148,7 +148,7 @@ test('the unix socket answers all requests, except a login and those for other b
 
 test('a stranger may do nothing, a viewer may read, and an operator may also drain, restart and scale', async () => {
   expect(await allowedWithKey()).toEqual([])
-  expect(await allowedWithKey(await keyFor('metrics'))).toEqual(['GET /metrics'])
+  expect(await allowedWithKey(await keyFor('metrics'))).toEqual(['GET /metrics', 'GET /v1/traefik'])
   expect(await allowedWithKey(await keyFor('viewer'))).toEqual(FOR_VIEWERS.toSorted())
   expect(await allowedWithKey(await keyFor('operator'))).toEqual(
     [...FOR_VIEWERS, ...ACTIONS_OF_OPERATORS].sort(),

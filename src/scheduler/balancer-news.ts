@@ -39,11 +39,9 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
         return shares.length === 0 ? [] : [[name, shares.map(({ pool }) => pool)] as const]
       }),
     )
-    const news =
-      scaledPools.size === 0
-        ? {}
-        : { ...downTags(lossesIn(pools(), scaledPools)), ...drainsTags(drains()) }
-    tags.setScaleTags('losses', news)
+    const losses = scaledPools.size === 0 ? {} : downTags(lossesIn(pools(), scaledPools))
+    // Hosts with `register` or `api.traefik` follow the drains, too.
+    tags.setScaleTags('losses', { ...losses, ...drainsTags(drains()) })
   }
   scope.defer(onChange(announce))
   scope.defer(serf.onChange(announce))

@@ -56,7 +56,9 @@ async function standUp(tier: Tier) {
   await tier.exec('openssl', 'req', '-x509', ...newKey, '-out', pem, '-subj', '/CN=example.test')
   const http = { bind: `${ip}:8080`, pool: 'web', tls: { bind: `${ip}:8443`, certificates: [pem] } }
   const keys = { ...cluster, balancer_key: BALANCER_KEY.toString('base64') }
-  const lb = tier.balancer(keys, { api: { listen: ip } }, PATIENT_CHECK, { frontends: { http } })
+  const lb = tier.balancer(keys, { api: { listen: ip, traefik: true } }, PATIENT_CHECK, {
+    frontends: { http },
+  })
   const { web: plain } = tier.services(server, 2) as { web: object }
   const services = {
     web: { ...plain, release: 'echo migrated' },
@@ -126,6 +128,10 @@ async function useKeys(lb: string, ip: string): Promise<void> {
   for (const event of await eventsOf(`http://${ip}:7374/v1/stream`, key)) check('GET /v1/stream', event)
   expect(check('GET /metrics', (await send(`http://${ip}:7374/metrics`, { key })).body)).toContain(
     '# HELP',
+  )
+  await eventually(
+    () => ask(lb, 'GET /v1/traefik', {}),
+    ({ http }) => http.services['web']?.loadBalancer.servers.length === 1,
   )
   await ask(lb, 'GET /v1/keys')
   await ask(lb, 'DELETE /v1/keys', { which: user, user })

@@ -70,7 +70,7 @@ test('consul catalog sees a service come and go, and the entry outlives its agen
   expect(entry).toMatchObject({ Service: { ID: 'web-2:3000', Address: tier.ip(2), Port: 3000 } })
   const pid = await pidOf(web)
 
-  // A deleted entry, or one that has been in maintenance, would have another index.
+  // An entry that was deleted meanwhile would have another index.
   const indexOf = async () =>
     (await consul.api<Health[]>('GET', 'health/service/web')).map(({ Service }) => Service.CreateIndex)
   const before = await indexOf()
@@ -123,6 +123,37 @@ test('behind a balancer that reads only Consul, restarts, fewer replicas and a s
   await fixed.process.exited
   expect(await consul.api('GET', 'agent/services')).not.toHaveProperty(['web-2:3000'])
   await untilAnswering(tier, 'web-3')
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+})
+
+test('in a ring without a balancer, a deploy, a lower scale and a changed service after a handover lose no request', async () => {
+  await using tier = await Tier.open()
+  const consul = await Consul.start(tier)
+  const providers = { consul: { address: consul.address } }
+  const pools = { web: { check: PATIENT_CHECK, from: { consul: 'web' } } }
+  tier.balancer({}, { providers }, undefined, { pools })
+  const cluster = { join: [tier.gossip(2)], encrypt: Buffer.alloc(32, 7).toString('base64') }
+  const scaled = server(tier, consul, 2, { port: 'auto', scale: 2 }, { cluster })
+  const fixed = server(tier, consul, 3, {}, { cluster })
+  await untilListed(consul, 3)
+  await untilAnswering(tier, 'web-2', 'web-3')
+  await until(async () => (await tier.ask(scaled, 'members')).includes('web-3'))
+  const load = loadOn(tier)
+
+  await tier.ask(scaled, 'restart', 'web', '--everywhere')
+  await apply(tier, scaled, '"scale": 2', '"scale": 1')
+  await untilListed(consul, 2)
+
+  const pid = await pidOf(fixed)
+  await tier.ask(fixed, 'handover')
+  await fixed.process.exited
+  const next = server(tier, consul, 3, { cwd: '/' }, { cluster })
+  await eventually(
+    () => pidOf(next),
+    found => found !== undefined && found !== pid,
+  )
+  await untilListed(consul, 2)
+  await untilAnswering(tier, 'web-2', 'web-3')
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 

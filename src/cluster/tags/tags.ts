@@ -17,7 +17,7 @@ export const TRAEFIK_TAG = 'muster.traefik'
 /** A balancer's numbers of replicas, and the hosts that it has lost. `scale.ts` reads the values. */
 export const WANTED_TAG = 'muster.wanted'
 export const DOWN_TAG = 'muster.down'
-/** Its value changes with the operators' drains that a balancer has, so that the hosts of replicas ask for them. */
+/** Its value changes with the operators' drains that a balancer has, so that other hosts ask for them. */
 export const DRAINS_TAG = 'muster.drains'
 /** The numbers that operators have set with `muster scale`. `overrides.ts` reads the value. */
 export const OVERRIDES_TAG = 'muster.set'

@@ -14,6 +14,13 @@ test('the port of a service with a pool is published on the address of the host'
   })
 })
 
+test('register publishes the port of a service without a pool', () => {
+  expect(specFrom({ register: 'consul', port: 80 }).hasAutoPort).toBe(true)
+  expect(optionsFor({ register: 'consul', port: 80 })).toMatchObject({
+    HostConfig: { PortBindings: { '80/tcp': [{ HostIp: '10.0.0.2', HostPort: '20000' }] } },
+  })
+})
+
 test('a published port of the host is the port of the service', () => {
   const spec = specFrom({ pool: 'web', port: 80, ports: ['127.0.0.1:5353:53/udp', '8080:80'] })
   expect(spec).toMatchObject({ port: 8080, containerPort: 80, hasAutoPort: false })
