@@ -35,6 +35,7 @@ export class HostEngines implements Disposable {
   readonly #cgroups = new Set<string>()
   /** A named pipe. A service with `scale` has only read-only volumes, but it can write into a pipe there. */
   readonly #ledger: { readonly path: string; readonly file: number; readonly reader: Socket }
+  readonly #ends = new Map<number, Promise<unknown>>()
   #executed = ''
 
   constructor(tier: Tier) {
@@ -71,8 +72,12 @@ export class HostEngines implements Disposable {
     }
   }
 
-  /** Starts the engine of a host that has just booted. Resolves when it has the image. */
-  async start(host: number): Promise<void> {
+  /** Starts the engine of a host that has just booted. Resolves when it has the image. @param flags for `dockerd` */
+  async start(
+    host: number,
+    flags: readonly string[] = [],
+    env: Record<string, string> = {},
+  ): Promise<void> {
     const directory = this.#directoryOf(host)
     const isNew = !existsSync(directory)
     mkdirSync(directory, { recursive: true })
@@ -81,11 +86,23 @@ export class HostEngines implements Disposable {
     const cgroup = `${basename(this.#tier.directory)}-${host}`
     this.#cgroups.add(cgroup)
     const cgroups = [`--cgroup-parent=/${cgroup}`, '--exec-opt=native.cgroupdriver=cgroupfs']
-    const dockerd = this.#tier.run(`docker-${host}`, dockerdCommand(directory, ...cgroups), {}, host)
+    const dockerd = this.#tier.run(
+      `docker-${host}`,
+      dockerdCommand(directory, ...cgroups, ...flags),
+      env,
+      host,
+    )
+    this.#ends.set(host, dockerd.exited)
     const hasEnded = () => dockerd.child.exitCode !== null || dockerd.child.signalCode !== null
     await eventually(async () => hasEnded() || (await this.docker(host, 'version')), Boolean)
     if (hasEnded()) throw new Error(`dockerd has ended:\n${dockerd.output.slice(-2000)}`)
     if (isNew) await this.docker(host, 'import', this.#imagePath, EMPTY_IMAGE)
+  }
+
+  /** Kills a host's `dockerd`. Its containers go on. */
+  async kill(host: number): Promise<void> {
+    await this.#tier.signal(`docker-${host}`, 'KILL', host)
+    await this.#ends.get(host)
   }
 
   /** Runs the command `docker` for a host's engine. @returns its output */

@@ -125,6 +125,7 @@ const RULES: Readonly<Record<string, Rule>> = {
   'balancer.pools.*.from.kubernetes': COPIED,
   'balancer.pools.*.from.command': { why: 'command' },
   ...copied('balancer.pools.*', 'from.dns'),
+  'balancer.pools.*.from.swarm': COPIED,
   'balancer.pools.*.error_page': FILE,
   'balancer.pools.*.server_tls.ca': { ...FILE, isHarmless: oneOf('@system-ca') },
   'balancer.pools.*.scale': { why: 'command' },

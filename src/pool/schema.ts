@@ -85,6 +85,8 @@ const command = z.union(
   'takes a command line, or a map with run',
 )
 
+const swarmName = text.regex(/^[A-Za-z0-9][\w.-]{0,127}$/, 'takes a name such as site_web')
+
 export const from = settings({
   file: path
     .refine(
@@ -122,6 +124,23 @@ export const from = settings({
     .optional()
     .describe('A command that prints such a file, for example from the API of a cloud.'),
   dns: dns.optional().describe('A name with A, AAAA or SRV records.'),
+  swarm: z
+    .union(
+      [
+        swarmName.transform(service => ({ service, network: undefined })),
+        settings({
+          service: swarmName.describe('The name of the service. In a stack it is `STACK_NAME`.'),
+          network: swarmName
+            .optional()
+            .describe(
+              "Use the tasks' addresses on this network. Default: a port with `mode=host`, or else a network that the balancer is on.",
+            ),
+        }),
+      ],
+      'takes the name of a service, or a map with service and network',
+    )
+    .optional()
+    .describe("A service of Docker Swarm. The pool's `port` is the port in its containers."),
   ring: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),

@@ -16,6 +16,7 @@ export const STARTERS: Starters = {
   command: async (...args) =>
     (await import('./command/command-provider.ts')).startCommandProvider(...args),
   dns: async (...args) => (await import('./dns/dns-provider.ts')).startDnsProvider(...args),
+  swarm: async (...args) => (await import('./swarm/swarm-provider.ts')).startSwarmProvider(...args),
 }
 
 /** The registries that a service can name in `register`. Each is loaded only if it is used. */

@@ -20,7 +20,7 @@ export interface HttpRequest {
   /** Begins with a slash. The caller encodes the names in it. */
   readonly path: string
   readonly query?: Readonly<Record<string, string | number | readonly string[] | undefined>>
-  /** Is sent as JSON. */
+  /** Is sent as JSON. A `Buffer` is JSON already. */
   readonly body?: unknown
   /** With names in lower case. */
   readonly headers?: Readonly<Record<string, string>>
@@ -62,13 +62,13 @@ export class HttpClient {
   async ask<T>(
     request: HttpRequest,
     schema: z.ZodType<T>,
-  ): Promise<{ readonly value: T; readonly headers: IncomingHttpHeaders }> {
+  ): Promise<{ readonly value: T; readonly text: string; readonly headers: IncomingHttpHeaders }> {
     using exchange = await this.#open(request)
     try {
       const { answer, endpoint } = exchange
       const { text, isWhole } = await readUpTo(answer, ANSWER_BYTES_MAX)
       if (!isWhole) throw tooLong(endpoint)
-      return { value: parse(text, schema, endpoint), headers: answer.headers }
+      return { value: parse(text, schema, endpoint), text, headers: answer.headers }
     } catch (failure) {
       throw exchange.failed(failure)
     }
@@ -179,7 +179,7 @@ async function send(endpoint: Endpoint, connection: Connection, request: HttpReq
       [values ?? []].flat().map((value): [string, string] => [key, String(value)]),
     ),
   ).toString()
-  const content = body === undefined ? undefined : JSON.stringify(body)
+  const content = body === undefined || Buffer.isBuffer(body) ? body : JSON.stringify(body)
   const options = {
     ...endpoint.socket,
     method,

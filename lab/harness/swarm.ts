@@ -1,0 +1,136 @@
+/** A real Swarm of two Docker engines. */
+import { rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { EMPTY_IMAGE, HostEngines } from './host-engines.ts'
+import { Machines } from './machines.ts'
+import type { TierHosts } from './namespaces.ts'
+import type { Tier } from './tier.ts'
+
+export const MANAGER = 2
+export const WORKER = 3
+/** An overlay network that the swarm has from its start. */
+export const OVERLAY = 'site'
+const API_PORT = 2375
+
+/** A task has no name of its own that a test can choose, so it reads one from a file. */
+const NAMED = 'SERVER_NAME=$(cat "$0") exec "$@"'
+
+/**
+ * The hosts of a tier: host 1 for the balancer, a manager and a worker. Give them to `Tier.open`, then call
+ * `start`. Needs root. The routing mesh works only if the kernel has IPVS, so nothing here uses it.
+ */
+export class Swarm implements TierHosts {
+  readonly machines: Machines
+  #started: { readonly tier: Tier; readonly engines: HostEngines } | undefined
+
+  private constructor(machines: Machines) {
+    this.machines = machines
+  }
+
+  static async open(): Promise<Swarm> {
+    return new Swarm(await Machines.open([1, MANAGER, WORKER], 'lan'))
+  }
+
+  ip(host: number): string {
+    return this.machines.ip(host)
+  }
+
+  get siteIp(): string {
+    return this.machines.siteIp
+  }
+
+  enter(host: number): readonly string[] {
+    return this.machines.enter(host)
+  }
+
+  /** The address of an engine's API, as in `DOCKER_HOST`. */
+  addressOf(host: number): string {
+    return `tcp://${this.ip(host)}:${API_PORT}`
+  }
+
+  get engines(): HostEngines {
+    return this.#parts.engines
+  }
+
+  /** @param flags and `env` are for the manager's `dockerd` */
+  async start(
+    tier: Tier,
+    flags: readonly string[] = [],
+    env: Record<string, string> = {},
+  ): Promise<void> {
+    this.#started = { tier, engines: new HostEngines(tier) }
+    this.nameNextTasks('task')
+    await Promise.all([this.#startManager(flags, env), this.#startEngine(WORKER)])
+    const token = await this.docker('swarm join-token --quiet worker')
+    await this.engines.docker(WORKER, 'swarm', 'join', '--token', token, this.ip(MANAGER))
+  }
+
+  /** Starts the killed manager as a new swarm. The worker is not in it, and its tasks go on. */
+  async startEmpty(): Promise<void> {
+    await this.#parts.tier.signal(-1, 'KILL', MANAGER).catch(() => undefined) // its containerd
+    rmSync(dirname(this.engines.socketOf(MANAGER)), { recursive: true })
+    await this.#startManager()
+  }
+
+  /** Runs the command `docker` for the manager. @param words are split at spaces. @returns its output */
+  async docker(words: string, ...more: string[]): Promise<string> {
+    return (await this.engines.docker(MANAGER, ...words.split(' '), ...more)).trim()
+  }
+
+  async nodeId(host: number): Promise<string> {
+    return (await this.engines.docker(host, 'info', '--format={{.Swarm.NodeID}}')).trim()
+  }
+
+  /** Creates a service that runs `tier.webapp`. `Tier.executed` has its POSTs. @param options of `docker service create` */
+  async createService(name: string, ...options: string[]): Promise<void> {
+    const { directory, node, webapp, ports } = this.#parts.tier
+    const env = {
+      HOST: '0.0.0.0',
+      PORT: ports.web,
+      SERVER_IP: 'unknown',
+      SERVER_LEDGER: join(directory, 'tasks.ledger'),
+    }
+    await this.docker(
+      `service create --detach --no-resolve-image --endpoint-mode=dnsrr --name=${name}`,
+      ...Object.entries(env).map(pair => `--env=${pair.join('=')}`),
+      ...this.engines.paths.map(path => `--mount=type=bind,src=${path},dst=${path},readonly`),
+      `--mount=type=bind,src=${directory},dst=${directory}`,
+      ...options,
+      ...[EMPTY_IMAGE, 'sh', '-c', NAMED, this.#nameFile, node, webapp],
+    )
+  }
+
+  /** The tasks that start from now on answer with this name. */
+  nameNextTasks(name: string): void {
+    writeFileSync(this.#nameFile, name)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.machines[Symbol.asyncDispose]()
+    this.#started?.engines[Symbol.dispose]()
+  }
+
+  get #parts() {
+    if (this.#started === undefined) throw new Error('the swarm has not been started')
+    return this.#started
+  }
+
+  get #nameFile(): string {
+    return join(this.#parts.tier.directory, 'task-name')
+  }
+
+  async #startManager(flags: readonly string[] = [], env: Record<string, string> = {}): Promise<void> {
+    await this.#startEngine(MANAGER, flags, env)
+    // The LAN of the tier is in the default range of overlay networks.
+    await this.docker(
+      `swarm init --advertise-addr=${this.ip(MANAGER)} --default-addr-pool=10.99.0.0/16`,
+    )
+    await this.docker(`network create --driver=overlay --attachable ${OVERLAY}`)
+  }
+
+  /** Without `--tls=false`, an engine with an open port waits 15 s, so that people read its warning. */
+  async #startEngine(host: number, flags: readonly string[] = [], env = {}): Promise<void> {
+    const tls = flags.includes('--tlsverify') ? [] : ['--tls=false']
+    await this.engines.start(host, [`--host=${this.addressOf(host)}`, ...tls, ...flags], env)
+  }
+}

@@ -1,0 +1,354 @@
+/** The provider `swarm` and its workload, against a real Swarm of two engines. */
+import { once } from 'node:events'
+import { copyFileSync, mkdirSync } from 'node:fs'
+import { createServer, type RequestListener, request } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { makeCertificate } from '../../lab/harness/certificates.ts'
+import { EMPTY_IMAGE } from '../../lab/harness/host-engines.ts'
+import { MANAGER, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
+import { Tier } from '../../lab/harness/tier.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
+import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
+import type { PoolContext } from '../../src/providers/provider.ts'
+import { followRegistry } from '../../src/providers/registry-provider.ts'
+import { swarmRegistry } from '../../src/providers/swarm/swarm-provider.ts'
+
+const HOST_PORT = '--publish=mode=host,target=3000'
+/** The address of the test's own process. */
+const OWN = 254
+const { signal } = new AbortController()
+
+let swarm: Swarm
+let tier: Tier
+
+describe('with an open port', () => {
+  beforeAll(async () => {
+    swarm = await Swarm.open()
+    tier = await Tier.open(swarm)
+    await swarm.start(tier, ['--insecure-registry=10.77.0.0/16'])
+  })
+  afterEach(async () => {
+    for (const id of (await swarm.docker('service ls --quiet')).split('\n').filter(Boolean))
+      await swarm.docker(`service rm ${id}`)
+  })
+  afterAll(() => tier[Symbol.asyncDispose]())
+
+  test('only the service with exactly this name counts', async () => {
+    await swarm.createService('web-admin', '--replicas=0')
+    const id = await swarm.docker('service inspect --format={{.ID}} web-admin')
+    for (const name of ['web', id.slice(0, 2)])
+      expect(await problemOf(name)).toContain(`Swarm does not know the service ${name};`)
+  })
+
+  test("of several ports, the pool's counts; a task that is out of reach is named, with what helps", async () => {
+    const ports = ['9090,published=19090', '3000,published=13000,protocol=udp', '3000,published=13001']
+    const publish = ports.map(port => `--publish=mode=host,target=${port}`)
+    await swarm.createService('ports', '--mode=global', ...publish)
+    await swarm.createService('hidden', `--network=${OVERLAY}`)
+    await swarm.createService('direct', '--network=host', '--constraint=node.role==worker')
+    await untilListed(
+      await follow('ports'),
+      [MANAGER, WORKER].map(host => `${tier.ip(host)}:13001 ready`),
+    )
+    await untilListed(await follow('direct'), [`${tier.ip(WORKER)}:3000 ready`])
+    await untilListed(await follow('hidden', {}, OVERLAY), [/^10\.99\.\d+\.\d+:3000 ready$/])
+    await untilListed(await follow('hidden'), [
+      /^"hidden\.1\.\w+" is out of reach: publish port 3000 .*"site"/,
+    ])
+    await untilListed(await follow('hidden', {}, 'other'), [
+      /has no address on other \(its networks: "site"\)/,
+    ])
+    const wrongPort = /publishes 3000 and 9090 of its container, but not the pool's port 80/
+    await untilListed(await follow('ports', { port: 80 }), [wrongPort, wrongPort])
+  })
+
+  test('a service without replicas has no servers and no warning; one that cannot start says why', async () => {
+    await swarm.createService('web', '--replicas=3', HOST_PORT)
+    await swarm.createService('stuck', '--constraint=node.labels.gpu==yes')
+    const provider = await follow('web')
+    await untilListed(provider, [/ready/, /ready/, /ready/])
+    await swarm.docker('service scale --detach web=0')
+    await untilListed(provider, [])
+    await until(() => provider.warnings?.().length === 0)
+    const stuck = await follow('stuck')
+    await until(() => JSON.stringify(stuck.warnings?.()).includes('no suitable node'))
+  })
+
+  test('all pools share one request without old tasks, and a removed service disturbs no other', async () => {
+    const names = ['a', 'b', 'c']
+    for (const name of names) await swarm.createService(name, HOST_PORT)
+    const urls: string[] = []
+    const settings = await behindRelay(({ url = '' }) => void urls.push(decodeURIComponent(url)))
+    const [a, b, c] = await Promise.all([
+      follow('a', { settings }),
+      follow('b', { settings }),
+      follow('c', { settings }),
+    ])
+    for (const provider of [a, b, c]) await untilListed(provider, [/ready/])
+    const round = /^\/tasks\?filters={"service":{("\w+":true,?){3}},"desired-state":{"running":true}}$/
+    await until(() => urls.slice(-4).every(url => round.test(url)))
+
+    let changes = 0
+    b.onChange(() => changes++)
+    const lists: unknown[] = []
+    a.onChange(() => lists.push(a.list()))
+    await swarm.docker('service rm a')
+    await until(() => 'unknown' in a.list())
+    expect(lists.at(-2)).toMatchObject({ servers: [] })
+    expect(changes).toBe(0)
+  })
+
+  test('a dead address and a worker are passed over; alone, each is named', async () => {
+    await swarm.createService('web', HOST_PORT)
+    const address = [`${tier.ip(1)}:2375`, swarm.addressOf(WORKER), swarm.addressOf(MANAGER)]
+    await untilListed(await follow('web', { settings: { swarm: { address } } }), [/ready/])
+    const problemWith = (env: Record<string, string>) =>
+      problemOf('web', { settings: {}, env: { DOCKER_HOST: swarm.addressOf(MANAGER), ...env } })
+    expect(await problemWith({ DOCKER_HOST: `tcp://${tier.ip(1)}` })).toMatch(
+      /:2375 refuses the connection/,
+    )
+    expect(await problemWith({ DOCKER_HOST: swarm.addressOf(WORKER) })).toMatch(
+      /not a swarm manager.*address to the managers/,
+    )
+    expect(await problemWith({ DOCKER_API_VERSION: '1.999' })).toMatch(
+      /too new.*unset DOCKER_API_VERSION/,
+    )
+    const dockerSocket = swarm.engines.socketOf(MANAGER)
+    await untilListed(await follow('web', { settings: {}, dockerSocket }), [/ready/])
+  })
+
+  test('a new number changes nothing else: no digit, no running task, and no password of the registry', async () => {
+    const passwords: string[] = []
+    const registry = await serve(({ headers: { authorization } }, response) => {
+      if (authorization !== undefined) passwords.push(atob(authorization.slice('Basic '.length)))
+      response.writeHead(401, { 'www-authenticate': 'Basic realm="test"' }).end()
+    })
+    const image = `${registry}/app`
+    await swarm.docker('tag', EMPTY_IMAGE, image)
+    const odd = [
+      '--restart-max-attempts=9223372036854775807',
+      '--label=a=1 "2" \\',
+      '--sysctl=net.core.somaxconn=200',
+    ]
+    await swarm.createService(
+      'web',
+      '--replicas=0',
+      '--constraint=node.role==manager',
+      HOST_PORT,
+      ...odd,
+    )
+    const api = (path: string) => `http://${swarm.addressOf(MANAGER).slice('tcp://'.length)}${path}`
+    const read = async () => {
+      const text = await (await fetch(api('/services/web'))).text()
+      const spec = /"Spec":(.*?),"(PreviousSpec|Endpoint)":/.exec(text)?.[1] ?? ''
+      return { spec, index: /"Index":(\d+)/.exec(text)?.[1] }
+    }
+    const headers = {
+      'x-registry-auth': btoa('{"username":"u","password":"secret"}'),
+      'content-type': 'application/json',
+    }
+    const spec = (await read()).spec.replace(EMPTY_IMAGE, image).replace('"Replicas":0', '"Replicas":1')
+    const post = async () => {
+      const url = api(`/services/web/update?version=${(await read()).index}`)
+      return (await fetch(url, { method: 'POST', headers, body: spec })).text()
+    }
+    await eventually(post, answer => answer.includes('Warnings'))
+    // An old version of the API has no sysctls.
+    const context = { env: { DOCKER_API_VERSION: '1.39' } }
+    const provider = await follow('web')
+    await untilListed(provider, [/ready/])
+    const [first = ''] = listed(provider)
+    const { workload } = registryOf('web', context)
+    await eventually(
+      () => workload.observe(signal),
+      ({ deployment }) => deployment === undefined,
+    )
+    passwords.length = 0
+
+    await workload.scaleTo(2, signal)
+    await untilListed(provider, [/ready/, /ready/])
+    expect(spec).toContain('9223372036854775807')
+    expect((await read()).spec).toBe(spec.replace('"Replicas":1', '"Replicas":2'))
+    expect(listed(provider)).toContain(first)
+    expect(passwords).toContain('u:secret')
+  })
+
+  test("somebody else's change between the read and the update is kept", async () => {
+    await swarm.createService('web', '--replicas=0')
+    let posts = 0
+    const settings = await behindRelay(async ({ method }) => {
+      if (method === 'POST' && posts++ === 0)
+        await swarm.docker('service update --detach --label-add=a=b web')
+    })
+    await registryOf('web', { settings }).workload.scaleTo(1, signal)
+    const format = '--format={{.Spec.Labels.a}},{{.Spec.Mode.Replicated.Replicas}}'
+    expect(await swarm.docker(`service inspect ${format} web`)).toBe('b,1')
+  })
+
+  test('an update, a paused update, another autoscaler, a global service and a missing right are named', async () => {
+    await swarm.createService(
+      'web',
+      '--replicas=2',
+      '--update-delay=1h',
+      '--label=swarm.autoscaler=true',
+      HOST_PORT,
+    )
+    await untilListed(await follow('web'), [/ready/, /ready/])
+    const { workload } = registryOf('web')
+    const untilIn = (wanted: string) =>
+      eventually(
+        () => workload.observe(signal),
+        ({ deployment }) => deployment === wanted,
+      )
+    expect(await workload.observe(signal)).toEqual({
+      name: 'service web',
+      replicas: 2,
+      autoscaler: 'the autoscaler of the label swarm.autoscaler',
+    })
+    const settings = await behindRelay(({ method }) => (method === 'POST' ? 403 : undefined))
+    await expect(registryOf('web', { settings }).workload.scaleTo(3, signal)).rejects.toThrow(
+      /403; Muster needs the right to POST \/services/,
+    )
+
+    await swarm.docker('service update --detach --force web')
+    await untilIn('a rolling update')
+    await swarm.docker('service update --detach --entrypoint=/missing web')
+    await untilIn('a paused update')
+    await expect(workload.scaleTo(3, signal)).rejects.toThrow('service web is in a paused update')
+    await swarm.docker(
+      'service update --detach --force --rollback-delay=1h --update-failure-action=rollback web',
+    )
+    await eventually(
+      () => workload.observe(signal),
+      ({ deployment = '' }) => deployment.endsWith('rollback'),
+    )
+
+    await swarm.createService('each', '--mode=global', '--constraint=node.labels.gpu==yes')
+    await expect(registryOf('each').workload.observe(signal)).rejects.toThrow(/service each is global/)
+  })
+
+  test('the task of a node that is down stays as lost, until another has taken its place', async () => {
+    await swarm.docker('swarm update --dispatcher-heartbeat=2s')
+    await swarm.createService('web', '--replicas=2', '--replicas-max-per-node=1', HOST_PORT)
+    await swarm.createService('moves', '--replicas=2', HOST_PORT)
+    const [provider, moves] = [await follow('web'), await follow('moves')]
+    const on = (host: number, state: string) => new RegExp(`^${tier.ip(host)}:\\d+ ${state}$`)
+    for (const each of [provider, moves])
+      await untilListed(each, [on(MANAGER, 'ready'), on(WORKER, 'ready')])
+    await swarm.engines.kill(WORKER)
+    await untilListed(provider, [on(MANAGER, 'ready'), on(WORKER, 'lost')])
+    await untilListed(await follow('web'), [on(MANAGER, 'ready'), on(WORKER, 'lost')])
+    await untilListed(moves, [on(MANAGER, 'ready'), on(MANAGER, 'ready')])
+  })
+})
+
+test("TLS with a client certificate works by Docker's variables, and by settings", async () => {
+  swarm = await Swarm.open()
+  await using opened = await Tier.open(swarm)
+  tier = opened
+  const files = await makeCertificate(tier, [tier.ip(MANAGER)])
+  const { ca_file, cert_file, key_file } = files
+  await swarm.start(tier, [
+    '--tlsverify',
+    `--tlscacert=${ca_file}`,
+    `--tlscert=${cert_file}`,
+    `--tlskey=${key_file}`,
+  ])
+  await swarm.createService('web', HOST_PORT)
+  const address = [swarm.addressOf(MANAGER)]
+  await untilListed(await follow('web', { settings: { swarm: { address, ...files } } }), [/ready/])
+  expect(await problemOf('web')).toMatch(/set DOCKER_TLS_VERIFY|has closed the connection/)
+
+  const directory = join(tier.directory, 'certificates')
+  mkdirSync(directory)
+  const env = {
+    DOCKER_HOST: swarm.addressOf(MANAGER),
+    DOCKER_TLS_VERIFY: '1',
+    DOCKER_CERT_PATH: directory,
+  }
+  expect(await problemOf('web', { settings: {}, env })).toMatch(/ca\.pem does not exist/)
+  copyFileSync(ca_file, join(directory, 'ca.pem'))
+  expect(await problemOf('web', { settings: {}, env })).toMatch(
+    /client certificate|has closed the connection/,
+  )
+  copyFileSync(cert_file, join(directory, 'cert.pem'))
+  copyFileSync(key_file, join(directory, 'key.pem'))
+  await untilListed(await follow('web', { settings: {}, env }), [/ready/])
+})
+
+type Followed = Awaited<ReturnType<typeof followRegistry>>
+
+function contextOf(more: Partial<PoolContext>): PoolContext {
+  return {
+    clock: systemClock,
+    random: systemRandom,
+    log: silentLog,
+    settings: { swarm: { address: [swarm.addressOf(MANAGER)] } },
+    env: { HOME: tier.directory },
+    dockerSocket: '/missing',
+    pool: 'web',
+    port: 3000,
+    usesTls: false,
+    lastServers: [],
+    distrustOf: () => undefined,
+    ...more,
+  }
+}
+
+function registryOf(service: string, more: Partial<PoolContext> = {}, network?: string) {
+  return swarmRegistry({ service, network }, contextOf(more))
+}
+
+/** Starts a provider that ends with the test. */
+function follow(service: string, more: Partial<PoolContext> = {}, network?: string): Promise<Followed> {
+  const scope = new Scope()
+  onTestFinished(() => scope[Symbol.asyncDispose]())
+  return followRegistry(registryOf(service, more, network), contextOf(more), scope)
+}
+
+function problemOf(service: string, more: Partial<PoolContext> = {}): Promise<string> {
+  const lists = registryOf(service, more).watch(signal)[Symbol.asyncIterator]()
+  return lists.next().then(() => 'none', String)
+}
+
+/** Returns a line for each server, and for each entry that is refused. Sorted. */
+function listed(provider: Followed): string[] {
+  const list = provider.list()
+  if ('unknown' in list) return [list.unknown]
+  const servers = list.servers.map(
+    ({ ip, port, state, liveness }) => `${ip}:${port} ${liveness === 'failed' ? 'lost' : state}`,
+  )
+  return [...servers.sort(), ...(list.refused ?? [])]
+}
+
+async function untilListed(provider: Followed, wanted: readonly (string | RegExp)[]): Promise<void> {
+  await eventually(
+    () => listed(provider),
+    lines => lines.length === wanted.length && wanted.every((line, index) => lines[index]?.match(line)),
+  )
+}
+
+/** Starts a server that ends with the test. @returns its `ip:port` */
+async function serve(listener: RequestListener): Promise<string> {
+  const server = createServer(listener).listen(0, tier.ip(OWN))
+  onTestFinished(() => void server.close().closeAllConnections())
+  await once(server, 'listening')
+  return `${tier.ip(OWN)}:${(server.address() as AddressInfo).port}`
+}
+
+/** Returns settings with a proxy before the manager. @param before sees each request. A number is a status that refuses it */
+async function behindRelay(before: (incoming: Parameters<RequestListener>[0]) => unknown) {
+  const socketPath = swarm.engines.socketOf(MANAGER)
+  const relay = async (...[incoming, response]: Parameters<RequestListener>) => {
+    const status = await before(incoming)
+    if (typeof status === 'number') return void response.writeHead(status).end()
+    const { method, url: path, headers } = incoming
+    const outgoing = request({ socketPath, method, path, headers }, answer =>
+      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers)),
+    )
+    incoming.pipe(outgoing).on('error', () => response.destroy())
+  }
+  return { swarm: { address: [await serve((...args) => void relay(...args))] } }
+}

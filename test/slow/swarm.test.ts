@@ -1,0 +1,112 @@
+/** A balancer in front of a real Swarm of two engines, under load. `swarm-api.test.ts` has the single cases. */
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { MANAGER, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
+import { askMany, loadOn, PATIENT_CHECK, readyIn, Tier, verdictOn } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { type RegistryRig, registryConformance, untilWarning } from '../support/registry-conformance.ts'
+
+/** On an overlay network, a task gets its SIGTERM 2 s later. */
+const AS_DOCUMENTED = ['--publish=mode=host,target=3000', `--network=${OVERLAY}`]
+
+let opened: Swarm
+registryConformance('Swarm', tier => openRig(opened, tier), {
+  async hosts() {
+    opened = await Swarm.open()
+    return opened
+  },
+})
+
+test('rolling updates in both orders lose no request', async () => {
+  const swarm = await Swarm.open()
+  await using tier = await Tier.open(swarm)
+  await swarm.start(tier)
+  await swarm.createService('web', '--replicas=4', '--update-parallelism=2', ...AS_DOCUMENTED)
+  const balancer = startBalancer(swarm, tier)
+  const untilAllAre = (name: string) =>
+    eventually(
+      async () => [(await readyIn(balancer)).length, ...(await askMany(tier.site))].join(),
+      seen => seen === `4,${name}`,
+    )
+  await untilAllAre('task')
+  const load = loadOn(tier)
+  for (const order of ['start-first', 'stop-first']) {
+    swarm.nameNextTasks(order)
+    await swarm.docker(`service update --detach --force --update-order=${order} web`)
+    await untilAllAre(order)
+  }
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+  const status = await balancer.status()
+  expect(status.balancer?.haproxy.reloads).toBe(0)
+  expect(status.warnings?.filter(warning => warning.includes('Swarm')) ?? []).toEqual([])
+})
+
+test('a rise and fall of traffic raises and lowers the replicas, and no request is lost', async () => {
+  const swarm = await Swarm.open()
+  await using tier = await Tier.open(swarm)
+  tier.webapp = join(import.meta.dirname, '../fixtures/scaling/waiting-app.mjs')
+  await swarm.start(tier)
+  await swarm.createService('web', ...AS_DOCUMENTED)
+  const scale = { min: 1, max: 4, concurrency: 4, down_after: '10s' }
+  const balancer = startBalancer(swarm, tier, { scale })
+  const untilReplicas = (wanted: number) =>
+    eventually(
+      async () => [await swarm.docker('service ls --format={{.Replicas}}'), await readyIn(balancer)],
+      ([replicas, ready]) => replicas === `${wanted}/${wanted}` && ready?.length === wanted,
+      1_000,
+    )
+  await untilReplicas(1)
+  const load = loadOn(tier, { ratePerSecond: 2, timeoutMs: 60_000 })
+  load.rateFactor = 30 // 18 requests at once
+  await untilReplicas(4)
+  load.rateFactor = 1
+  await untilReplicas(1)
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+
+  await swarm.docker('service rm web')
+  await untilWarning(balancer, /Swarm does not know the service web/)
+  expect(await readyIn(balancer)).toEqual([])
+})
+
+function startBalancer(swarm: Swarm, tier: Tier, more: object = {}) {
+  const providers = { swarm: { address: swarm.addressOf(MANAGER) } }
+  return tier.balancer({}, { providers }, undefined, {
+    pools: { web: { check: PATIENT_CHECK, from: { swarm: 'web' }, ...more } },
+  })
+}
+
+/** Swarm cannot stop a chosen task, but it can drain a node. So web-2 is alone on the manager. */
+async function openRig(swarm: Swarm, tier: Tier): Promise<RegistryRig> {
+  await swarm.start(tier)
+  const manager = await swarm.nodeId(MANAGER)
+  const publishedOn = async (host: number) => {
+    const ports = await swarm.engines.docker(host, 'ps', '--format={{.Ports}}')
+    return [...ports.matchAll(/0\.0\.0\.0:(\d+)->/g)].map(([, port]) => `${tier.ip(host)}:${port}`)
+  }
+  await swarm.docker(`node update --availability=pause ${await swarm.nodeId(WORKER)}`)
+  return {
+    from: { swarm: 'web' },
+    providers: { swarm: { address: swarm.addressOf(MANAGER) } },
+    async add(number) {
+      const isFirst = number === 2 || number === 5
+      const host = isFirst ? MANAGER : WORKER
+      const before = await publishedOn(host)
+      swarm.nameNextTasks(`web-${number}`)
+      if (isFirst) await swarm.createService('web', '--replicas-max-per-node=2', ...AS_DOCUMENTED)
+      else {
+        await swarm.docker(`node update --availability=pause ${manager}`)
+        await swarm.docker(`node update --availability=active ${await swarm.nodeId(WORKER)}`)
+        await swarm.docker(`service scale --detach web=${number - 1}`)
+      }
+      const isNew = (address: string) => !before.includes(address)
+      const address = await eventually(async () => (await publishedOn(host)).find(isNew), Boolean)
+      await eventually(() => askMany(`http://${address}/`, 1), Boolean) // it has read its name
+      return address as string
+    },
+    // The worker is full, so no other task takes its place.
+    remove: async () => void (await swarm.docker(`node update --availability=drain ${manager}`)),
+    stop: async () => undefined,
+    kill: () => swarm.engines.kill(MANAGER),
+    startEmpty: () => swarm.startEmpty(),
+  }
+}
