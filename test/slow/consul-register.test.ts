@@ -3,6 +3,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { Consul } from '../../lab/harness/consul.ts'
+import { IMAGE, TestEngine } from '../../lab/harness/docker-engine.ts'
+import { get } from '../../lab/harness/get.ts'
 import {
   askMany,
   loadOn,
@@ -20,6 +22,8 @@ interface Health {
   readonly Node: { readonly Node: string }
   readonly Service: {
     readonly ID: string
+    readonly Address: string
+    readonly Port: number
     readonly Tags: string[] | null
     readonly CreateIndex: number
   }
@@ -221,6 +225,22 @@ test('a token without the right is named, a better one needs no restart, and a f
   await tier.signal('web-2', 'TERM')
   expect(await web.process.exited).toBe(0)
   expect(web.process.output).toContain('although a registry may still list it')
+})
+
+test('each container of a service without a pool is announced at a port that answers', async () => {
+  await using engine = await TestEngine.start()
+  await using tier = Tier.ofAgents()
+  const consul = await Consul.start(tier)
+  const web = { image: IMAGE, command: 'httpd -f -p 80', port: 80, replicas: 2, register: 'consul' }
+  const agent = tier.muster('web-2', 2, {
+    docker: { socket: engine.socket },
+    providers: { consul: { address: consul.address } },
+    services: { web: { ...web, stop: { signal: 'SIGKILL' } } },
+  })
+  for (const { Service } of await untilListed(consul, 2))
+    expect((await get(`http://${Service.Address}:${Service.Port}/`)).status).toBe(404)
+  await tier.ask(agent, 'leave')
+  await untilCatalog(consul)
 })
 
 test('the entry of a dead host fails its check', async () => {
