@@ -64,7 +64,7 @@ export class Etcd {
 
   async kill(): Promise<void> {
     await this.signal('KILL')
-    await this.#process?.exited
+    if (this.#process?.child.kill('SIGCONT')) await this.#process.exited // nsenter stops with its child
   }
 
   async startEmpty(): Promise<void> {

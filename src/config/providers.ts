@@ -32,11 +32,20 @@ const tls = {
 
 const tokenFile = path.optional().describe('A file with the token. It is read for each request.')
 
+const login = {
+  user: line.min(1, 'must not be empty').optional().describe('The user as whom Muster logs in.'),
+  password_file: path
+    .optional()
+    .describe("A file with the user's password. It is read for each login."),
+}
+
 function connection<T extends z.ZodRawShape>(address: string, more: T) {
   return settings({ address: addresses(address), ...more, ...tls })
     .superRefine((given, context) => {
       if ('cert_file' in given !== 'key_file' in given)
         context.issues.push(conflict([], 'cert_file and key_file need each other'))
+      if ('user' in given !== 'password_file' in given)
+        context.issues.push(conflict([], 'user and password_file need each other'))
     })
     .optional()
 }
@@ -61,13 +70,14 @@ export const providers = {
     {},
   ).describe('Default: `DOCKER_HOST` and the other variables of Docker, or `docker.socket`.'),
 
-  etcd: connection('One or several, such as `10.0.0.8:2379`.', {}).describe(
+  etcd: connection('One or several, such as `10.0.0.8:2379`.', login).describe(
     'Default: `ETCDCTL_ENDPOINTS` and the other variables of etcdctl.',
   ),
 
-  zookeeper: connection('One or several, such as `10.0.0.8:2181`.', {}).describe(
-    'Default: `127.0.0.1:2181`.',
-  ),
+  zookeeper: connection(
+    'One or several, such as `10.0.0.8:2181`, or `zk1,zk2,zk3/prod` with a chroot.',
+    login,
+  ).describe('Default: `127.0.0.1:2181`.'),
 
   dns: settings({ address: addresses('Name servers, such as `10.0.0.2` or `127.0.0.1:8600`.') })
     .optional()

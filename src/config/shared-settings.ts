@@ -126,6 +126,9 @@ const RULES: Readonly<Record<string, Rule>> = {
   'balancer.pools.*.from.command': { why: 'command' },
   ...copied('balancer.pools.*', 'from.dns'),
   'balancer.pools.*.from.swarm': COPIED,
+  // With another prefix, this host would read any keys with its own password, and name them in its warnings.
+  'balancer.pools.*.from.etcd': { why: 'host', isNeeded: true },
+  'balancer.pools.*.from.zookeeper': { why: 'host', isNeeded: true },
   'balancer.pools.*.error_page': FILE,
   'balancer.pools.*.server_tls.ca': { ...FILE, isHarmless: oneOf('@system-ca') },
   'balancer.pools.*.scale': { why: 'command' },

@@ -141,6 +141,14 @@ export const from = settings({
     )
     .optional()
     .describe("A service of Docker Swarm. The pool's `port` is the port in its containers."),
+  etcd: text
+    .regex(/^[!-~]{1,256}$/, 'takes a prefix such as /services/web/')
+    .optional()
+    .describe('A prefix of keys in etcd, such as `/services/web/`. Each key is one server.'),
+  zookeeper: text
+    .regex(/^(?=.{2,256}$)(\/(?!\.\.?(\/|$))[!-.0-~]+)+$/, 'takes a path such as /services/web')
+    .optional()
+    .describe('A node in ZooKeeper, such as `/services/web`. Each child is one server.'),
   ring: flag
     .default(false)
     .describe('Members can join the pool, too. Without `from`, only members can.'),

@@ -17,11 +17,16 @@ export const STARTERS: Starters = {
     (await import('./command/command-provider.ts')).startCommandProvider(...args),
   dns: async (...args) => (await import('./dns/dns-provider.ts')).startDnsProvider(...args),
   swarm: async (...args) => (await import('./swarm/swarm-provider.ts')).startSwarmProvider(...args),
+  etcd: async (...args) => (await import('./etcd/etcd-provider.ts')).startEtcdProvider(...args),
+  zookeeper: async (...args) =>
+    (await import('./zookeeper/zookeeper-provider.ts')).startZooKeeperProvider(...args),
 }
 
 /** The registries that a service can name in `register`. Each is loaded only if it is used. */
 export const REGISTRARS: Registrars = {
   consul: async () => (await import('./consul/consul-registrar.ts')).createConsulRegistrar,
+  etcd: async () => (await import('./etcd/etcd-registrar.ts')).createEtcdRegistrar,
+  zookeeper: async () => (await import('./zookeeper/zookeeper-registrar.ts')).createZooKeeperRegistrar,
 }
 
 export const loadRegistrations = async () => (await import('./registrations.ts')).Registrations

@@ -95,6 +95,22 @@ export async function readToken(path: string | undefined, given?: string): Promi
   return token || undefined
 }
 
+export interface Login {
+  readonly user: string
+  readonly password: string
+}
+
+/** A password can have spaces, so only the end of its line is cut off. @throws an error for the operator */
+export async function readLogin(
+  given: { readonly user?: string | undefined; readonly password_file?: string | undefined } = {},
+): Promise<Login | undefined> {
+  const { user, password_file } = given
+  if (user === undefined || password_file === undefined) return undefined
+  const password = (await readSmallFile(password_file)).replace(/\r?\n$/, '')
+  if (password === '') throw new Error(`${password_file} is empty`)
+  return { user, password }
+}
+
 /** Reads a file of up to 1 MiB. @throws an error for the operator */
 export async function readSmallFile(path: string): Promise<string> {
   try {

@@ -1,0 +1,41 @@
+/** The provider `etcd`: each key with a prefix is one server. */
+import { ENTRIES_MAX } from '../entries.ts'
+import type { PoolContext, StartProvider } from '../provider.ts'
+import { followRegistry } from '../registry-provider.ts'
+import type { Registry } from '../registry.ts'
+import { joinReadings, type Reading, readStored } from '../stored-entries.ts'
+import { EtcdClient, toPrefix } from './client.ts'
+
+export const startEtcdProvider: StartProvider<string> = (prefix, context, scope) =>
+  followRegistry(etcdRegistry(prefix, context), context, scope)
+
+export function etcdRegistry(written: string, context: PoolContext): Registry {
+  const prefix = toPrefix(written)
+  const client = new EtcdClient(context, `read on the prefix ${prefix}`)
+  return {
+    provider: 'etcd',
+    list: `etcd's prefix ${prefix}`,
+    async *watch(signal) {
+      const readings = new Map<string, Reading>()
+      const put = ({ key, value }: { key: Buffer; value: Buffer }) => {
+        const name = key.toString().slice(prefix.length)
+        readings.set(key.toString('latin1'), readStored(name, value, context.usesTls))
+      }
+      const entries = () => {
+        if (readings.size > ENTRIES_MAX) throw new Error(`it has more than ${ENTRIES_MAX} keys`)
+        // A new list is sorted, too. So it is no change.
+        const sorted = [...readings.keys()].sort().flatMap(key => readings.get(key) ?? [])
+        return joinReadings(sorted, 'no key begins with it')
+      }
+      const { revision, pairs } = await client.list(prefix, signal)
+      for (const pair of pairs.splice(0)) put(pair)
+      yield entries()
+      for await (const changes of client.watch(prefix, revision, signal)) {
+        for (const { type, kv } of changes)
+          if (type === 'PUT') put(kv)
+          else readings.delete(kv.key.toString('latin1'))
+        yield entries()
+      }
+    },
+  }
+}

@@ -1,0 +1,84 @@
+/** Registers instances in ZooKeeper as Curator does: an ephemeral node with JSON for each. */
+import {
+  type CreateRegistrar,
+  isIdOf,
+  type Registered,
+  type Registrar,
+  type RegistrarContext,
+  TTL_MS,
+} from '../registrar.ts'
+import { toStoredName } from '../stored-entries.ts'
+import { Connector, type ZooKeeperClient } from './client.ts'
+
+export const createZooKeeperRegistrar: CreateRegistrar = (place, context) =>
+  new ZooKeeperRegistrar(place ?? `/services/${context.service}`, context)
+
+class ZooKeeperRegistrar implements Registrar {
+  readonly list: string
+  readonly #path: string
+  readonly #node: string
+  readonly #sinceMs: number
+  readonly #connector: Connector
+  #client: ZooKeeperClient | undefined
+
+  constructor(path: string, context: RegistrarContext) {
+    this.list = `ZooKeeper's node ${path}`
+    this.#path = path
+    this.#node = toStoredName(context.node)
+    this.#sinceMs = context.clock.wallMs()
+    this.#connector = new Connector(context)
+  }
+
+  async set(instances: readonly Registered[], signal: AbortSignal): Promise<void> {
+    if (!this.#client?.session.isOpen)
+      this.#client = await this.#connector.open({ timeoutMs: TTL_MS, signal })
+    const abort = () => this.close()
+    signal.addEventListener('abort', abort)
+    try {
+      signal.throwIfAborted()
+      await this.#write(this.#client, instances)
+    } catch (failure) {
+      this.close() // the next session reads the password again, and takes the nodes over
+      throw failure
+    } finally {
+      signal.removeEventListener('abort', abort)
+    }
+  }
+
+  close(): void {
+    this.#client?.session.abandon()
+  }
+
+  async #write(client: ZooKeeperClient, instances: readonly Registered[]): Promise<void> {
+    const names = await client.children(this.#path)
+    if (names === undefined && instances.length > 0) await client.createParents(this.#path)
+    const surplus = new Set(names?.filter(name => isIdOf(this.#node, name)))
+    for (const instance of instances) {
+      const name = toStoredName(instance.id)
+      const [path, data] = [`${this.#path}/${name}`, this.#dataOf(name, instance)]
+      const found = surplus.delete(name) ? await client.data(path) : undefined
+      if (found === undefined) await client.createEphemeral(path, data)
+      else if (!found.isOwn) await client.replaceEphemeral(path, data)
+      else if (found.data.toString() !== data) await client.setData(path, data)
+    }
+    for (const name of surplus) await client.delete(`${this.#path}/${name}`)
+  }
+
+  /** An old Curator refuses fields that it does not know. So the last three are written only if they say something. */
+  #dataOf(id: string, { ip, port, weight, tags, isDraining }: Registered): string {
+    return JSON.stringify({
+      name: this.#path.slice(this.#path.lastIndexOf('/') + 1),
+      id,
+      address: ip,
+      port,
+      sslPort: null,
+      payload: null,
+      registrationTimeUTC: this.#sinceMs,
+      serviceType: 'DYNAMIC',
+      uriSpec: null,
+      ...(isDraining && { enabled: false }),
+      ...(weight !== 1 && { weight }),
+      ...(tags.length > 0 && { tags }),
+    })
+  }
+}

@@ -1,0 +1,134 @@
+/** The provider `zookeeper` with a real ZooKeeper. All nodes are written by its own client. */
+import { createHash } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { makeCertificate } from '../../lab/harness/certificates.ts'
+import { Tier } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { ZooKeeper } from '../../lab/harness/zookeeper.ts'
+import { Scope } from '../../src/base/index.ts'
+import type { PoolContext } from '../../src/providers/provider.ts'
+import { startZooKeeperProvider } from '../../src/providers/zookeeper/zookeeper-provider.ts'
+import { untilListed, untilUnknown } from '../support/followed.ts'
+import { poolContext } from '../support/provider-conformance.ts'
+import { registryConformance } from '../support/registry-conformance.ts'
+
+const [A, B, C] = ['10.0.0.1:3000', '10.0.0.2:3000', '10.0.0.3:3000']
+
+function follow(scope: Scope, zookeeper: PoolContext['settings']['zookeeper'], path = '/web') {
+  return startZooKeeperProvider(path, poolContext({ settings: { zookeeper } }), scope)
+}
+
+registryConformance('zookeeper', async tier => {
+  const zookeeper = await ZooKeeper.start(tier)
+  const cli = async (...lines: string[]) => void (await zookeeper.cli(...lines))
+  const node = (number: number, enabled: boolean) =>
+    `/web/web-${number} ${JSON.stringify({ address: tier.ip(number), port: tier.ports.web, enabled })}`
+  const list = (number: number) => cli('create /web', `create ${node(number, true)}`)
+  return {
+    from: { zookeeper: '/web' },
+    providers: { zookeeper: { address: zookeeper.address } },
+    async add(number) {
+      tier.web(`web-${number}`, number)
+      await list(number)
+      return `${tier.ip(number)}:${tier.ports.web}`
+    },
+    drain: number => cli(`set ${node(number, false)}`),
+    remove: number => cli(`delete /web/web-${number}`),
+    stop: number => tier.signal(`web-${number}-web`, 'KILL'),
+    kill: () => zookeeper.kill(),
+    startEmpty: () => zookeeper.startEmpty(),
+    listAgain: list,
+  }
+})
+
+test('a node in a chroot is followed before it exists, through many changes, and after it was deleted', async () => {
+  await using tier = await Tier.open()
+  await using scope = new Scope()
+  const zookeeper = await ZooKeeper.start(tier)
+  const provider = await follow(scope, { address: [`${tier.ip(9)}:2181,${zookeeper.address}/prod`] })
+  await untilListed(provider)
+  expect(provider.warnings?.()).toMatchObject([{ why: 'the node does not exist' }])
+  await zookeeper.cli(
+    'create /prod',
+    'create /prod/web',
+    `create /prod/web/${A}`,
+    'create /prod/web/lock x',
+  )
+  const { refused } = await untilListed(provider, A)
+  expect(refused).toEqual(['"lock" has no address such as 10.0.0.1:3000'])
+
+  // Prometheus lost changes when nodes came and went quickly.
+  const churn = Array.from({ length: 200 }, (_, index) => [
+    `create /prod/web/m 10.0.1.${index}:1`,
+    `set /prod/web/m 10.0.2.${index}:1`,
+    'delete /prod/web/m',
+  ])
+  await zookeeper.cli(...churn.flat(), `create /prod/web/m ${C}`, `set /prod/web/m ${B}`)
+  await untilListed(provider, A, B)
+  await zookeeper.cli('deleteall /prod')
+  await untilListed(provider)
+  await zookeeper.cli('create /prod', 'create /prod/web', `create /prod/web/m ${C}`)
+  await untilListed(provider, C)
+})
+
+test('a provider logs in, and names the node for which it lacks the right', async () => {
+  await using tier = await Tier.open()
+  await using scope = new Scope()
+  const zookeeper = await ZooKeeper.start(tier)
+  const acl = `digest:muster:${createHash('sha1').update('muster:sesame').digest('base64')}:r`
+  await zookeeper.cli(
+    'addauth digest admin:admin',
+    `create /web x ${acl},auth::cdrwa`,
+    `create /web/a ${A} ${acl}`,
+    `create /web/b ${B} auth::cdrwa`,
+  )
+  const password_file = join(tier.directory, 'password')
+  writeFileSync(password_file, 'wrong\n')
+  const address = [zookeeper.address]
+  await untilUnknown(await follow(scope, { address }), /READ on "\/web" \(see providers.zookeeper.user/)
+  const provider = await follow(scope, { address, user: 'muster', password_file })
+  await untilUnknown(provider, /muster lacks the right READ on "\/web", or its password is wrong/)
+  writeFileSync(password_file, 'sesame\n')
+  expect((await untilListed(provider, A)).refused).toEqual([
+    expect.stringContaining('READ on "/web/b"'),
+  ])
+  await zookeeper.cli('addauth digest admin:admin', `setAcl /web/b ${acl}`)
+  await untilListed(provider, A, B)
+})
+
+test('a provider speaks TLS with a client certificate, and names what is missing for it', async () => {
+  await using tier = await Tier.open()
+  await using scope = new Scope()
+  const tls = await makeCertificate(tier, [tier.ip(1)])
+  const zookeeper = await ZooKeeper.start(tier, { tls })
+  await zookeeper.cli('create /web', `create /web/a ${A}`)
+  const address = [zookeeper.tlsAddress]
+  await untilListed(await follow(scope, { address, ...tls }), A)
+  await untilUnknown(await follow(scope, { address }), /want TLS/)
+  await untilUnknown(await follow(scope, { address, ca_file: tls.ca_file }), /cert_file/)
+  await untilUnknown(await follow(scope, { address, server_name: 'zk' }), /ca_file/)
+  await untilUnknown(await follow(scope, { address: [zookeeper.address], ...tls }), /speak no TLS/)
+})
+
+test('a provider says when there is no leader, and leaves a member that hangs', async () => {
+  await using tier = await Tier.open()
+  await using scope = new Scope()
+  const members = [1, 2, 3]
+  const first = await ZooKeeper.start(tier, { members })
+  await untilUnknown(await follow(scope, { address: [first.address] }), /may have no leader/)
+  const second = await ZooKeeper.start(tier, { host: 2, members })
+  const third = await ZooKeeper.start(tier, { host: 3, members })
+  const untilCreated = (member: ZooKeeper, address: string) =>
+    eventually(
+      () => member.cli('create /web', `create /web/${address}`, 'ls /web'),
+      output => output.includes(`${address}]`),
+    )
+  await untilCreated(third, A)
+  const provider = await follow(scope, { address: [first.address, second.address] })
+  await untilListed(provider, A)
+  await first.signal('STOP') // the member with the lowest number is not the leader
+  await untilCreated(third, B)
+  await untilListed(provider, A, B)
+})
