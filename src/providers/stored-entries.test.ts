@@ -83,7 +83,11 @@ test('input without an effect is named', () => {
 
 test('any value becomes an entry or one short line', () => {
   const key = fc.constantFrom(...Object.keys({ ...CURATOR, ...SERVERSET }), 'Addr', '__proto__')
-  const value = fc.oneof(fc.string({ unit: 'binary-ascii' }), fc.json(), fc.dictionary(key, fc.jsonValue()))
+  const value = fc.oneof(
+    fc.string({ unit: 'binary-ascii' }),
+    fc.json(),
+    fc.dictionary(key, fc.jsonValue()),
+  )
   fc.assert(
     fc.property(fc.string({ unit: 'binary-ascii' }), value, (name, value) => {
       const reading = read(value, { name })

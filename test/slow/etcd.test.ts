@@ -9,10 +9,11 @@ import { eventually } from '../../lab/harness/wait.ts'
 import { Scope } from '../../src/base/index.ts'
 import { etcdRegistry, startEtcdProvider } from '../../src/providers/etcd/etcd-provider.ts'
 import type { PoolContext } from '../../src/providers/provider.ts'
-import { untilListed, untilUnknown } from '../support/followed.ts'
+import { untilListed, untilUnknown } from '../support/follow-provider.ts'
 import { poolContext } from '../support/provider-conformance.ts'
 
 const [A, B, C] = ['10.0.0.1:3000', '10.0.0.2:3000', '10.0.0.3:3000']
+const ready = (...addresses: string[]) => addresses.map(address => `${address} ready`)
 const ROOT = '--user=root:root'
 
 function follow(
@@ -42,16 +43,18 @@ test('a prefix takes no keys of a longer name, and an odd key is named without i
   const provider = await follow(scope, undefined, {
     ETCDCTL_ENDPOINTS: `${tier.ip(9)}:2379,${etcd.url}`,
   })
-  await untilListed(provider)
+  await untilListed(provider, [])
   expect(provider.warnings?.()).toMatchObject([{ why: 'no key begins with it' }])
   await etcd.ctl('put', '/services/web-old/c', C)
   await etcd.ctl('put', '/services/web/password', 'hunter2')
   await etcd.ctl('put', '/services/web/twice', A)
   await etcd.ctl('put', '/services/web/\n  server evil', `http://${A}`)
   await etcd.ctl('put', `/services/web/${B}`, '')
-  const { refused, servers } = await untilListed(provider, A, B)
-  expect(refused).toEqual(['"password" has no address such as 10.0.0.1:3000'])
-  expect(servers.map(({ name }) => name)).toEqual(['server_evil', B])
+  await untilListed(provider, ready(A, B))
+  expect(provider.list()).toMatchObject({
+    servers: [{ name: 'server_evil' }, { name: B }],
+    refused: ['"password" has no address such as 10.0.0.1:3000'],
+  })
 })
 
 test('a provider logs in when etcd begins to ask for it, and again when its token has ended', async () => {
@@ -72,7 +75,7 @@ test('a provider logs in when etcd begins to ask for it, and again when its toke
   expect(await count()).toBe(1)
   const provider = await follow(scope, settings.etcd)
   await etcd.ctl(ROOT, 'put', '/services/web/b', B)
-  await untilListed(provider, A, B)
+  await untilListed(provider, ready(A, B))
 
   await etcd.ctl(ROOT, 'role', 'add', 'other')
   expect(await count()).toBe(2)
@@ -87,7 +90,7 @@ test('a provider logs in when etcd begins to ask for it, and again when its toke
   await etcd.startAgain()
   await etcd.ctl(ROOT, 'put', '/services/web/c', C)
   expect(await count()).toBe(3)
-  await untilListed(provider, A, B, C)
+  await untilListed(provider, ready(A, B, C))
 })
 
 test('a missing user, a wrong password and a missing right each get their sentence', async () => {
@@ -98,7 +101,7 @@ test('a missing user, a wrong password and a missing right each get their senten
   await enableAuth(etcd)
   const as = (ETCDCTL_USER?: string, prefix?: string) =>
     follow(scope, { address: [etcd.address] }, { ETCDCTL_USER }, prefix)
-  await untilListed(await as('muster:open: sesame'), A)
+  await untilListed(await as('muster:open: sesame'), ready(A))
   await untilUnknown(await as(), /user name is empty.*providers.etcd.user/)
   await untilUnknown(await as('muster'), /set ETCDCTL_PASSWORD/)
   await untilUnknown(await as('muster:hunter2'), /^(?!.*hunter2).*invalid user ID or password/)
@@ -117,7 +120,7 @@ test('a provider shows its client certificate, and names one that is missing or 
   await etcd.ctl('put', '/services/web/a', A)
   const address = [etcd.address]
   const env = { ETCDCTL_CACERT: tls.ca_file, ETCDCTL_CERT: tls.cert_file, ETCDCTL_KEY: tls.key_file }
-  await untilListed(await follow(scope, { address }, env), A)
+  await untilListed(await follow(scope, { address }, env), ready(A))
   await untilUnknown(await follow(scope, { address, ca_file: tls.ca_file }), /cert_file/)
   await untilUnknown(await follow(scope, { address: [etcd.url] }), /ca_file/)
   await enableAuth(etcd)
@@ -146,15 +149,15 @@ test('a provider leaves a member that hangs, and says when there is no leader', 
   const [first, second, third] = all as [Etcd, Etcd, Etcd]
   await first.ctl('put', '/services/web/a', A)
   const provider = await follow(scope, { address: all.map(({ address }) => address) })
-  await untilListed(provider, A)
+  await untilListed(provider, ready(A))
   await first.signal('STOP')
   await eventually(() => second.ctl('put', '/services/web/b', B), Boolean)
-  await untilListed(provider, A, B)
+  await untilListed(provider, ready(A, B))
 
   await first.kill()
   await third.kill()
   await untilUnknown(provider, /no leader/)
   await third.startAgain()
   await eventually(() => second.ctl('put', '/services/web/c', C), Boolean)
-  await untilListed(provider, A, B, C)
+  await untilListed(provider, ready(A, B, C))
 })

@@ -95,6 +95,18 @@ export async function readToken(path: string | undefined, given?: string): Promi
   return token || undefined
 }
 
+/** Reads a truth value as Go does. @returns undefined if the variable is not set */
+export function readFlag(
+  env: Readonly<Record<string, string | undefined>>,
+  name: string,
+): boolean | undefined {
+  const value = env[name]
+  if (value === undefined) return undefined
+  if (/^(?:1|t|true)$/i.test(value)) return true
+  if (/^(?:0|f|false)$/i.test(value)) return false
+  throw new Error(`${name} must be true or false`)
+}
+
 export interface Login {
   readonly user: string
   readonly password: string

@@ -28,15 +28,6 @@ export async function readToolTls(
   return { ...tls, ca: await readAuthorities(directory, `${tool}_CAPATH`) }
 }
 
-/** Reads a truth value as Go does. @returns undefined if the variable is not set */
-export function readFlag(env: Env, name: string): boolean | undefined {
-  const value = env[name]
-  if (value === undefined) return undefined
-  if (/^(?:1|t|true)$/i.test(value)) return true
-  if (/^(?:0|f|false)$/i.test(value)) return false
-  throw new Error(`${name} must be true or false`)
-}
-
 /** Makes the header for `user` or `user:password`. */
 export function basicAuthHeader(account: string | undefined): Record<string, string> {
   if (account === undefined) return {}

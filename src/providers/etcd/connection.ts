@@ -3,11 +3,11 @@ import {
   asksForTls,
   type Connection,
   type Login,
+  readFlag,
   readLogin,
   readTls,
   toEndpoint,
 } from '../drivers/connection.ts'
-import { readFlag } from '../drivers/hashicorp.ts'
 import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 2379

@@ -1,6 +1,6 @@
 /** Finds the way to Nomad in `providers.nomad`, and in the variables of Nomad's own command. */
-import { asksForTls, type Connection, readToken, toEndpoint } from '../drivers/connection.ts'
-import { basicAuthHeader, readFlag, readToolTls } from '../drivers/hashicorp.ts'
+import { asksForTls, type Connection, readFlag, readToken, toEndpoint } from '../drivers/connection.ts'
+import { basicAuthHeader, readToolTls } from '../drivers/hashicorp.ts'
 import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 4646

@@ -8,7 +8,13 @@ import { zooKeeperRegistry } from './zookeeper-provider.ts'
 
 const buffer = fc.uint8Array().map(bytes => Buffer.from(bytes))
 const int64 = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n })
-const field = fc.oneof(fc.integer(), int64, fc.boolean(), fc.string({ unit: fc.constantFrom('a', 'é', '😀') }), buffer)
+const field = fc.oneof(
+  fc.integer(),
+  int64,
+  fc.boolean(),
+  fc.string({ unit: fc.constantFrom('a', 'é', '😀') }),
+  buffer,
+)
 /** Small numbers look like lengths, so this garbage gets further than random bytes. */
 const garbage = fc.array(fc.oneof(fc.integer({ min: -2, max: 9 }), field)).map(encodeFrame)
 
