@@ -61,22 +61,22 @@ test('a node in a chroot is followed before it exists, through many changes, and
   expect(provider.list()).toMatchObject({ refused: ['"lock" has no address such as 10.0.0.1:3000'] })
 
   // Prometheus lost changes when nodes came and went quickly.
-  const churn = Array.from({ length: 200 }, (_, index) => [
-    `create /prod/web/m 10.0.1.${index}:1`,
-    `set /prod/web/m 10.0.2.${index}:1`,
+  const churn = Array.from({ length: 200 }, () => [
+    `create /prod/web/m ${B}`,
+    `set /prod/web/m ${C}`,
     'delete /prod/web/m',
   ])
-  await zookeeper.cli(...churn.flat(), 'create /prod/web/m 10.0.1.1:1', `set /prod/web/m ${B}`)
+  await zookeeper.cli(...churn.flat(), `create /prod/web/m ${C}`, `set /prod/web/m ${B}`)
   await untilListed(provider, ready(A, B))
   await zookeeper.cli('deleteall /prod')
   await eventually(
     () => JSON.stringify(provider.warnings?.()),
     warnings => warnings.includes('the node does not exist'),
   )
-  await zookeeper.cli('create /prod', 'create /prod/web', `create /prod/web/m ${C}`)
+  await zookeeper.cli('create /prod', 'create /prod/web', 'create /prod/web/m 10.0.0.4:1')
   await eventually(
     () => JSON.stringify(provider.list()),
-    list => list.includes('10.0.0.3'),
+    list => list.includes('10.0.0.4'),
   )
 })
 
