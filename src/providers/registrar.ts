@@ -55,7 +55,7 @@ export type CreateRegistrar = (place: string | undefined, context: RegistrarCont
 
 /** The registries that `register` can name, each with the import of its registrar. */
 export type Registrars = Readonly<
-  Partial<Record<'consul' | 'etcd' | 'zookeeper', () => Promise<CreateRegistrar>>>
+  Record<'consul' | 'etcd' | 'zookeeper', () => Promise<CreateRegistrar>>
 >
 
 /** True if an id is that of an instance of this node. */

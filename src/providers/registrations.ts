@@ -187,7 +187,7 @@ export class Registrations {
   #creatorOf(registry: RegistryName): CreateRegistrar | undefined {
     if (this.#creators.has(registry)) return this.#creators.get(registry)
     this.#creators.set(registry, undefined)
-    this.#deps.registrars[registry]?.().then(
+    this.#deps.registrars[registry]().then(
       create => {
         this.#creators.set(registry, create)
         this.update()
