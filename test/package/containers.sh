@@ -3,7 +3,7 @@
 #
 # Builds the images of the Dockerfile from a copy of this clone, and checks their sizes.
 # Then starts a balancer and two web servers, and sends requests while containers start, stop, crash and
-# freeze. Fails if a request was lost. Does the same with examples/compose and examples/lab.
+# freeze. Fails if a request was lost. Does the same with examples/compose, examples/lab and examples/swarm.
 #
 # Starts a Docker engine of its own, and makes the base images from Debian packages: no registry for
 # images is needed. At the end, also when this is killed, nothing is left of both. Needs to be root.
@@ -328,4 +328,8 @@ sh test/package/example-lab.sh || { say 'examples/lab does NOT work, or requests
 sh test/package/example-lab-second.sh || { say 'the second balancer of examples/lab does NOT work' && exit 1; }
 forget_images
 sh test/package/example-lab-scale.sh || { say 'examples/lab does NOT scale, or requests were LOST' && exit 1; }
+
+say 'starting examples/swarm'
+docker tag earlier-muster-haproxy muster-haproxy
+sh test/package/example-swarm.sh || { say 'examples/swarm does NOT work, or requests were LOST' && exit 1; }
 say 'the images work, and no request was lost'

@@ -1,0 +1,5 @@
+# The application needs nothing of Muster.
+FROM node:24-bookworm-slim
+COPY app.js /app/
+USER nobody
+CMD ["node", "/app/app.js"]
