@@ -6,4 +6,5 @@ balancer:
     web:
       from: { swarm: site_web }
       port: 3000
-      scale: { min: 2, max: 6, concurrency: 4, down_after: 30s } # for a real site, leave down_after out
+      max_connections: 4 # the requests that a task works on at once; more wait in the balancer
+      scale: { min: 2, max: 6, down_after: 30s } # for a real site, leave down_after out

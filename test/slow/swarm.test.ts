@@ -47,8 +47,8 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
   tier.webapp = join(import.meta.dirname, '../fixtures/scaling/waiting-app.mjs')
   await swarm.start(tier)
   await swarm.createService('web', ...AS_DOCUMENTED)
-  const scale = { min: 1, max: 4, concurrency: 4, down_after: '10s' }
-  const balancer = startBalancer(swarm, tier, { scale })
+  const scale = { min: 1, max: 4, down_after: '10s' }
+  const balancer = startBalancer(swarm, tier, { scale, max_connections: 4 })
   const untilReplicas = (wanted: number) =>
     eventually(
       async () => [await swarm.docker('service ls --format={{.Replicas}}'), await readyIn(balancer)],
@@ -56,10 +56,11 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
       1_000,
     )
   await untilReplicas(1)
-  const load = loadOn(tier, { ratePerSecond: 2, timeoutMs: 60_000 })
-  load.rateFactor = 30 // 18 requests at once
+  const load = loadOn(tier, { ratePerSecond: 5, timeoutMs: 60_000 })
+  // These clients wait for each answer. So no pile of requests grows while the replicas start.
+  const crowd = tier.spawn(['wrk', '-t1', '-c24', '-d3m', '-H', 'x-request-id: 1', tier.site])
   await untilReplicas(4)
-  load.rateFactor = 1
+  await crowd.end('SIGKILL')
   await untilReplicas(1)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 

@@ -34,7 +34,7 @@ export const POOL_DIAGNOSES = {
   'list-shrunk': {
     severity: 'wrong',
     sentence: warningSentence,
-    headline: ofPool(has('lost servers in its list')),
+    headline: ofPool(has('too few servers in its list')),
   },
   'list-refused': {
     severity: 'wrong',
