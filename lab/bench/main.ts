@@ -27,6 +27,7 @@ import { pageTable } from './page.ts'
 import { journalTable } from './journal.ts'
 import { planTable } from './plan.ts'
 import { proverTable } from './prover.ts'
+import { registriesTable } from './registries.ts'
 import { accessLogTable, requestTable } from './request.ts'
 import { rpcTable } from './rpc.ts'
 import { simulatorTable } from './simulator.ts'
@@ -45,6 +46,10 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   address: {
     what: 'a shared address: gaps and planned moves, beside static keepalived',
     table: addressTable,
+  },
+  registries: {
+    what: 'Consul and Nomad: new servers and a rolling update, beside Traefik',
+    table: registriesTable,
   },
   hundred: { what: '100 servers joining within 5 s', table: hundredTable },
   empty: { what: 'a balancer replaced by an empty one', table: emptyTable },
@@ -77,7 +82,7 @@ Everything takes about 30 minutes; leave the machine alone meanwhile. lab/bench/
 
   --only TABLE,…   only these tables:
 ${Object.entries(TABLES)
-  .map(([name, { what }]) => `                     ${name.padEnd(9)} ${what}`)
+  .map(([name, { what }]) => `                     ${name.padEnd(10)} ${what}`)
   .join('\n')}
   --each           every repetition, too
 

@@ -11,6 +11,8 @@ const PORT = 4646
 /** Has all rights, if the agent has ACLs. */
 const ROOT_TOKEN = '00000000-0000-0000-0000-000000000001'
 const NS_PER_MS = 1e6
+/** Nomad makes a cgroup for each task, which would outlive a killed agent. So it runs where it sees none. */
+const WITHOUT_CGROUPS = ['unshare', '-m', 'sh', '-c', 'umount -l /sys/fs/cgroup; exec "$@"', 'sh']
 
 interface NomadOptions {
   /** Default: 110. */
@@ -72,15 +74,17 @@ export class Nomad {
     return nomad
   }
 
+  /** Like `start`, but does not wait. For an agent that will not get ready. */
+  static launch(tier: Tier, options: NomadOptions): Nomad {
+    const nomad = new Nomad(tier, options)
+    nomad.#launch()
+    return nomad
+  }
+
   /** Starts the agent without data, also after `kill`. */
   async startEmpty(): Promise<void> {
     const { hasAcls, server, isOnlyServer } = this.#options
-    const directory = mkdtempSync(join(this.#tier.directory, 'nomad-'))
-    const file = join(directory, 'nomad.hcl')
-    writeFileSync(file, this.#config(directory))
-    const command = [condaProgram('nomad'), 'agent', '-config', file]
-    const started = this.#tier.run(this.name, command, {}, this.#host)
-    this.#process = started
+    const started = this.#launch()
     try {
       const bootstrap = () => this.api('POST', 'acl/bootstrap', { BootstrapSecret: ROOT_TOKEN })
       if (hasAcls && server === undefined) await eventually(bootstrap, Boolean)
@@ -140,6 +144,8 @@ export class Nomad {
     const group = {
       Name: 'front',
       Count: count,
+      // Replaces Nomad's own constraint, which wants Consul 1.8. conda-forge has only 1.7.
+      Constraints: this.#options.consul && [{ LTarget: `\${attr.consul.version}`, Operand: 'is_set' }],
       ShutdownDelay: (job.shutdownDelayMs ?? 3_000) * NS_PER_MS,
       Networks: [{ DynamicPorts: [{ Label: 'http' }] }],
       Services: [
@@ -177,8 +183,19 @@ export class Nomad {
     )
   }
 
+  #launch(): TestProcess {
+    const directory = mkdtempSync(join(this.#tier.directory, 'nomad-'))
+    // Nomad merges the files of a directory.
+    writeFileSync(join(directory, '1.hcl'), this.#config(directory))
+    writeFileSync(join(directory, '2.hcl'), this.#options.config ?? '')
+    const command = [...WITHOUT_CGROUPS, condaProgram('nomad'), 'agent', '-config', directory]
+    const started = this.#tier.run(this.name, command, {}, this.#host)
+    this.#process = started
+    return started
+  }
+
   #config(directory: string): string {
-    const { hasAcls = false, server, isOnlyServer = false, consul, config = '' } = this.#options
+    const { hasAcls = false, server, isOnlyServer = false, consul } = this.#options
     const denied = `env_aws,env_gce,env_azure,env_digitalocean,vault${consul ? '' : ',consul'}`
     return `
       name = "${this.name}"
@@ -215,7 +232,6 @@ export class Nomad {
         auto_advertise = false
         server_auto_join = false
         client_auto_join = false
-      }
-      ${config}`
+      }`
   }
 }
