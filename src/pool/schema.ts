@@ -164,5 +164,6 @@ export type From = z.output<typeof from>
 
 /** Returns the keys of `from` whose engine runs the servers, and can change their number. */
 export function enginesIn(given: From | null | undefined): string[] {
-  return Object.keys(given ?? {}).filter(key => ['swarm', 'nomad', 'kubernetes'].includes(key))
+  const engines = Object.keys(given ?? {}).filter(key => ['swarm', 'nomad', 'kubernetes'].includes(key))
+  return given?.consul?.nomad_job === undefined ? engines : [...engines, 'consul']
 }

@@ -588,7 +588,7 @@ function completePool(
     report(
       ['scale'],
       engines.length === 0
-        ? '"command" is missing. Only a pool from swarm, nomad or kubernetes needs none'
+        ? '"command" is missing. Only a pool from swarm, nomad or kubernetes needs none, or one from consul with nomad_job'
         : `needs "command", because the pool has several engines: ${engines.join(', ')}`,
     )
   // Connections to databases or mail servers are often silent for a long time.
