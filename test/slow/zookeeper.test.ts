@@ -117,7 +117,7 @@ test('a provider speaks TLS with a client certificate, and names what is missing
     await follow(scope, { address, ca_file: tls.ca_file }),
     /client certificate|cert_file/,
   )
-  await untilUnknown(await follow(scope, { address, server_name: 'zk' }), /ca_file/)
+  await untilUnknown(await follow(scope, { address, ...tls, ca_file: undefined }), /ca_file/)
   await untilUnknown(await follow(scope, { address: [zookeeper.address], ...tls }), /speak (no )?TLS/)
 })
 
