@@ -72,7 +72,10 @@ const STORES = [
 ] as const
 
 function untilNames(store: Store, ...wanted: string[]): Promise<string[]> {
-  return eventually(store.names, names => names.join() === wanted.join())
+  return eventually(
+    () => store.names(),
+    names => names.join() === wanted.join(),
+  )
 }
 
 describe.each(STORES)('$registry', ({ registry, start, fields }) => {
