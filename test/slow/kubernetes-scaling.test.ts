@@ -1,0 +1,146 @@
+/** `scale` on a pool from Kubernetes, with the real API server and controllers, and the rights that the docs give. */
+// @module-tag endurance
+// @module-tag long
+import { setTimeout as pause } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { DEPLOYMENTS, type Kubernetes } from '../../lab/harness/kubernetes.ts'
+import { WORKERS_APP } from '../../lab/harness/programs.ts'
+import type { TestProcess } from '../../lab/harness/test-process.ts'
+import { ask, loadOn, PATIENT_CHECK, poolOf, Tier, type TierAgent, verdictOn } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { addService, openHosts, POD_HOSTS, ROLE, startCluster } from '../support/kubernetes.ts'
+import { untilWarning } from '../support/registry-conformance.ts'
+
+const WEB = `${DEPLOYMENTS}/web`
+const AUTOSCALERS = '/apis/autoscaling/v2/namespaces/prod/horizontalpodautoscalers'
+
+test('a deployment follows the traffic, loses no request in a rollout, goes to zero, and wakes', async () => {
+  await using site = await Site.start({ min: 0, max: 3, concurrency: 2, down_after: '10s' })
+  const { tier, cluster } = site
+  await using load = loadOn(tier, { url: `${tier.site}work`, ratePerSecond: 4, timeoutMs: 60_000 })
+  load.rateFactor = 10
+  await site.untilReplicas(3)
+  const old = (await cluster.pods()).map(({ metadata }) => metadata.name)
+  await cluster.ask('PATCH', WEB, { spec: { template: cluster.podOf({ app: 'web' }, { image: 'app:2' }) } })
+  await eventually(
+    () => cluster.pods(),
+    pods => pods.every(({ metadata }) => !old.includes(metadata.name)),
+  )
+  load.rateFactor = 1
+  await site.untilReplicas(1)
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+  await site.untilReplicas(0)
+  await eventually(
+    () => site.balancer.status(),
+    ({ warnings = [] }) => !warnings.some(warning => warning.includes('Kubernetes')),
+  )
+  expect(await ask(tier.site)).toMatch(/^web-/)
+})
+
+test('a missing right, an autoscaler and a rollout each hold Muster back, and it says so', async () => {
+  const withoutAutoscalers = ROLE.replace(/.*horizontalpodautoscalers.*\n/, '')
+  await using site = await Site.start({ min: 3, max: 5, concurrency: 2 }, withoutAutoscalers)
+  const { cluster, balancer } = site
+  await untilWarning(balancer, /needs the right to list horizontalpodautoscalers in namespace prod/)
+
+  const scaleTargetRef = { apiVersion: 'apps/v1', kind: 'Deployment', name: 'web' }
+  const autoscaler = { metadata: { name: 'keda-hpa-web' }, spec: { scaleTargetRef, maxReplicas: 9 } }
+  await cluster.ask('POST', AUTOSCALERS, autoscaler)
+  await cluster.apply(ROLE)
+  await untilWarning(balancer, /HorizontalPodAutoscaler keda-hpa-web sets the replicas of deployment prod\/web/)
+
+  site.startsPods = false
+  await cluster.ask('PATCH', WEB, { spec: { template: cluster.podOf({ app: 'web' }, { image: 'app:2' }) } })
+  await eventually(
+    () => cluster.ask<{ status: { replicas: number } }>('GET', WEB),
+    ({ status }) => status.replicas === 2,
+  )
+  await cluster.ask('DELETE', `${AUTOSCALERS}/keda-hpa-web`)
+  await untilWarning(balancer, /should have 3 replicas, but deployment prod\/web keeps 1 until a rollout is over/)
+  site.startsPods = true
+  await site.untilReplicas(3)
+})
+
+/** A deployment with one replica behind a balancer. It does the work of the kubelet, too. */
+class Site implements AsyncDisposable {
+  readonly tier: Tier
+  readonly cluster: Kubernetes
+  readonly balancer: TierAgent
+  startsPods = true
+  readonly #running = new Map<string, { readonly host: number; readonly process: TestProcess }>()
+  readonly #kubelet: Promise<void>
+  #isOver = false
+
+  private constructor(tier: Tier, cluster: Kubernetes, scale: object) {
+    this.tier = tier
+    this.cluster = cluster
+    const providers = { kubernetes: { kubeconfig: cluster.kubeconfig('muster') } }
+    const web = { from: { kubernetes: 'prod/web' }, check: PATIENT_CHECK, hold: { time: '25s' }, scale }
+    this.balancer = tier.balancer({}, { providers }, undefined, { pools: { web } })
+    this.#kubelet = this.#runPods()
+  }
+
+  static async start(scale: object, role = ROLE): Promise<Site> {
+    const tier = await Tier.open(await openHosts())
+    const cluster = await startCluster(tier, role)
+    await addService(cluster, 'web')
+    const spec = { selector: { matchLabels: { app: 'web' } }, template: cluster.podOf({ app: 'web' }) }
+    await cluster.ask('POST', DEPLOYMENTS, { metadata: { name: 'web' }, spec })
+    const site = new Site(tier, cluster, scale)
+    await site.untilReplicas(1)
+    return site
+  }
+
+  /** Waits until the deployment has this number, and the pool has as many servers. */
+  async untilReplicas(count: number): Promise<void> {
+    const look = async () => ({
+      wanted: (await this.cluster.ask<{ spec: { replicas: number } }>('GET', WEB)).spec.replicas,
+      states: (await poolOf(this.balancer)).map(({ state }) => state),
+    })
+    await eventually(
+      look,
+      ({ wanted, states }) => wanted === count && states.length === count && states.every(state => state === 'ready'),
+    )
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isOver = true
+    await this.#kubelet
+    await this.tier[Symbol.asyncDispose]()
+  }
+
+  async #runPods(): Promise<void> {
+    for (; !this.#isOver; await pause(200))
+      for (const { metadata, status } of await this.cluster.pods()) {
+        const { name, deletionTimestamp } = metadata
+        if (deletionTimestamp !== undefined) await this.#stop(name).catch(() => undefined) // the next round
+        else if (status.podIP === undefined && this.startsPods) await this.#start(name).catch(() => undefined)
+      }
+  }
+
+  async #start(name: string): Promise<void> {
+    const used = [...this.#running.values()].map(({ host }) => host)
+    const host = this.#running.get(name)?.host ?? POD_HOSTS.find(free => !used.includes(free)) ?? 0
+    const HOST = this.tier.ip(host)
+    const SERVER_LEDGER = `${this.tier.directory}/${name}.ledger`
+    const env = { HOST, PORT: '3000', SERVER_NAME: name, SERVER_LEDGER, WORKERS: '50', WORK_MS: '200' }
+    if (!this.#running.has(name))
+      this.#running.set(name, { host, process: this.tier.run(name, [process.execPath, WORKERS_APP], env, host) })
+    // The readiness probe.
+    if ((await ask(`http://${HOST}:3000/`)).startsWith(name)) await this.cluster.report(name, [HOST])
+  }
+
+  /**
+   * The pause of `preStop` lasts until the balancer has drained the pod, so that a busy machine changes nothing.
+   * The last pod is never drained, and goes at once.
+   */
+  async #stop(name: string): Promise<void> {
+    const servers = await poolOf(this.balancer)
+    const server = servers.find(listed => listed.name === name)
+    const isLast = (await this.cluster.pods()).every(({ metadata }) => metadata.deletionTimestamp)
+    if (server !== undefined && !isLast && (server.state === 'ready' || server.sessions !== 0)) return
+    await this.#running.get(name)?.process.end('SIGKILL')
+    this.#running.delete(name)
+    await this.cluster.remove(name)
+  }
+}
