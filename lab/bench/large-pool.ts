@@ -1,5 +1,6 @@
 /** Measures a balancer with 5,000 endpoints in one pool, behind the real API server of Kubernetes. */
 import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Kubernetes, SERVICES, SLICES } from '../harness/kubernetes.ts'
@@ -17,19 +18,21 @@ const SLICE_COUNT = 50
 /** As the controller of Kubernetes fills them. */
 const PER_SLICE = 100
 const ENDPOINTS = SLICE_COUNT * PER_SLICE
-const CHANGES = 15
+const CHANGES = 10
 /** Each change meets another moment of the agent's periodic work. */
 const BETWEEN_MS = 730
 const IDLE_MS = 10_000
 const AIM_MS = 250
 /** Slices refuse loopback addresses. These lead to the one listener, inside the benchmark's network. */
 const PODS_NET = '10.100.0.0/16'
-const LISTENER = `require('net').createServer(socket => socket.on('error', () => {}).resume()).listen({ port: 3000, backlog: 4096 })`
+/** Takes connections and closes them. Node would be too slow for the checks of all servers. */
+const LISTENER = 'global\n nbthread 1\n maxconn 4000\nfrontend pods\n bind :3000\n timeout client 5s\n'
 
 export async function largePoolTable(bench: Bench): Promise<void> {
   execFileSync(programPath('ip'), ['route', 'replace', 'local', PODS_NET, 'dev', 'lo'])
   await using tier = new Tier(bareLoopback(), PORTS, bench.directory)
-  tier.spawn([process.execPath, '-e', LISTENER])
+  writeFileSync(join(bench.directory, 'pods.cfg'), LISTENER)
+  tier.spawn([programPath('haproxy'), '-f', join(bench.directory, 'pods.cfg')])
   bench.note('the API server starts')
   const cluster = await Kubernetes.start(tier, { hasControllers: false })
   const service = await Service.create(cluster)
@@ -49,7 +52,13 @@ export async function largePoolTable(bench: Bench): Promise<void> {
 async function measure(bench: Bench, service: Service, balancer: TierAgent): Promise<void> {
   const { pid } = balancer.process.identity
   const untilActive = (count: number, pauseMs = 5) =>
-    timeOf(() => eventually(() => activeIn(balancer), active => active === count, pauseMs))
+    timeOf(() =>
+      eventually(
+        () => activeIn(balancer),
+        active => active === count,
+        pauseMs,
+      ),
+    )
   const startMs = await untilActive(ENDPOINTS, 200)
   bench.note('nothing changes')
   await pause(IDLE_MS)

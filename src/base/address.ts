@@ -8,7 +8,8 @@ export interface Address {
 
 /** Formats an address: `10.0.0.1:7946`, `[fe80::1]:7946`. */
 export function formatAddress(address: Address): string {
-  return isIPv6(address.ip) ? `[${address.ip}]:${address.port}` : `${address.ip}:${address.port}`
+  const { ip, port } = address
+  return ip.includes(':') && isIPv6(ip) ? `[${ip}]:${port}` : `${ip}:${port}` // `isIPv6` is slow
 }
 
 /** True for the private IPv4 addresses of RFC 1918 and RFC 6598. */

@@ -114,3 +114,20 @@ test('requests do not wait for a pool whose servers an operator has all drained'
   await site.balancer.whenIdle()
   expect(await curl(...STATUS, site.http)).toBe('503 ')
 })
+
+test('requests wait while a registry drains all servers of a pool, because the next ones may be starting', async () => {
+  const [server] = await serversWith(1, (_, response) => response.end())
+  if (server === undefined) throw new Error('no server')
+  const site = await siteWith([server], {
+    pools: { web: { hold: { time: '9m' }, timeouts: { server: '10m' } } },
+  })
+  const drain = { code: 'list-drains', list: 'the list', why: 'says that it is not ready' } as const
+  site.balancer.setServers([{ ...server, state: 'draining', drain }])
+  await until(() => site.balancer.status().pools[0]?.servers[0]?.state === 'drain')
+  await site.balancer.whenIdle()
+  let status: string | undefined
+  const answered = curl(...STATUS, site.http).then(text => (status = text))
+  await until(() => status !== undefined || site.balancer.status().pools[0]?.waiting === 1)
+  site.balancer.setServers([server])
+  expect(await answered).toBe('200 ')
+})

@@ -78,27 +78,37 @@ test('a server that is announced as ready but does not answer gets no traffic, a
   expect(stateOf(balancer, a.server)).toBe('entering')
 })
 
-test('a member that left is drained: its running request ends normally, then its server is removed', async () => {
-  const { start, port } = await rig()
-  const balancer = await start()
-  const a = await web('127.0.21.2')
-  const b = await web('127.0.21.3')
-  let release: (() => void) | undefined
-  a.http.removeAllListeners('request')
-  a.http.on('request', (_, answer) => {
-    release = () => answer.end('slow')
-  })
-  balancer.setServers([a.server])
-  await until(() => stateOf(balancer, a.server) === 'ready')
-  const slow = get(port)
-  await until(() => release !== undefined)
-  balancer.setServers([{ ...a.server, liveness: 'left' }, b.server])
-  await until(() => stateOf(balancer, b.server) === 'ready' && stateOf(balancer, a.server) === 'drain')
-  for (let i = 0; i < 5; i++) expect((await get(port)).body).toBe('127.0.21.3')
-  release?.()
-  expect((await slow).body).toBe('slow')
-  await until(() => stateOf(balancer, a.server) === undefined)
-})
+// With many slots, HAProxy is asked only about the server that leaves.
+test.each([20, 200])(
+  'a member that left is drained: its running request ends normally, then its server is removed (%i slots)',
+  async slots => {
+    const { start, port } = await rig({ pools: poolsOf({ web: { slots } }) })
+    const balancer = await start()
+    const a = await web('127.0.21.2')
+    const b = await web('127.0.21.3')
+    let release: (() => void) | undefined
+    a.http.removeAllListeners('request')
+    a.http.on('request', (_, answer) => {
+      release = () => answer.end('slow')
+    })
+    balancer.setServers([a.server])
+    await until(() => stateOf(balancer, a.server) === 'ready')
+    const slow = get(port)
+    await until(() => release !== undefined)
+    balancer.setServers([{ ...a.server, liveness: 'left' }, b.server])
+    await until(
+      () => stateOf(balancer, b.server) === 'ready' && stateOf(balancer, a.server) === 'drain',
+    )
+    for (let i = 0; i < 5; i++) expect((await get(port)).body).toBe('127.0.21.3')
+    const reasonOfLeft = () =>
+      balancer.status().pools[0]?.servers.find(({ liveness }) => liveness === 'left')?.reason
+    await balancer.whenIdle()
+    expect(reasonOfLeft()).toMatchObject({ requests: 1 })
+    release?.()
+    expect((await slow).body).toBe('slow')
+    await until(() => stateOf(balancer, a.server) === undefined)
+  },
+)
 
 test('a new agent adopts the running HAProxy and its servers without a reload', async () => {
   const { start, port } = await rig()

@@ -81,7 +81,7 @@ export interface BalancerStatus {
     readonly servers: readonly ServerStatus[]
     /** Servers that a user's template lists itself, without members. */
     readonly staticServers: readonly Pick<ServerStatus, 'name' | 'ip' | 'port' | 'state'>[]
-    /** Retries since HAProxy's last start or reload. Updated every 5 s. */
+    /** Retries since HAProxy's last start or reload. Updated every 5 s, less often from 1,000 servers. */
     readonly retries: number
     /** Number of requests that wait for a server. */
     readonly waiting: number
@@ -553,6 +553,7 @@ export class Balancer implements AsyncDisposable {
       const { targetState, reason } = server.decision
       const isDown = targetState === 'ready' && server.observed?.isUp !== true
       const problem = reason.code === 'unproven' ? decisions.probeProblemOf(server.key) : undefined
+      const withProblem = problem === undefined ? reason : { ...reason, problem }
       return {
         name,
         ip,
@@ -560,11 +561,7 @@ export class Balancer implements AsyncDisposable {
         weight,
         slot: layout.slotOf(server),
         state: isDown ? 'down' : targetState,
-        reason: {
-          ...reason,
-          ...(problem === undefined ? {} : { problem }),
-          ...(isDown ? { also: downReasonOf(server) } : {}),
-        },
+        reason: isDown ? { ...withProblem, also: downReasonOf(server) } : withProblem,
         downs: server.downs,
         liveness: server.liveness,
         source,
@@ -596,7 +593,8 @@ export async function loadTemplate(config: BalancerConfig): Promise<Render> {
 /** Finds the pools whose servers an operator has all drained. */
 function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
   const pools = new Set(servers.map(({ pool }) => pool))
-  for (const { pool, drain } of servers) if (drain === undefined) pools.delete(pool)
+  for (const { pool, drain } of servers)
+    if (drain === undefined || drain.code === 'list-drains') pools.delete(pool)
   return pools
 }
 

@@ -88,7 +88,7 @@ export class Guards {
 
   /** Compares response times. @param servers in traffic, in pools with `outliers: true` */
   sample(servers: readonly Readonly<Server>[], nowMs: number): void {
-    this.#nextSampleMs = nowMs + SAMPLE_INTERVAL_MS
+    this.#nextSampleMs = nowMs + Math.max(SAMPLE_INTERVAL_MS, servers.length * SAMPLE_MS_PER_SERVER)
     const samples = servers.flatMap(({ key, wanted: { pool }, observed }): ServerSample[] => {
       const { responseMs, requests } = observed ?? {}
       return responseMs === undefined || requests === undefined
@@ -162,6 +162,8 @@ export interface ServerSample {
 }
 
 const SAMPLE_INTERVAL_MS = 5_000
+/** A sample of 5,000 servers delays other changes by a quarter of a second. So they get one every 25 s. */
+const SAMPLE_MS_PER_SERVER = 5
 /** This many slow samples in a row halve a server's traffic. This many good samples double it. */
 const SAMPLES_IN_A_ROW = 3
 const SHARE_MIN = 0.25

@@ -135,7 +135,7 @@ export class ServerTable {
   }
 
   decide(context: Pick<DecisionContext, 'nowMs' | 'joinedAtMs' | 'drainTimeoutMs'>): Decided {
-    const { nowMs } = context
+    const { nowMs, joinedAtMs, drainTimeoutMs } = context
     const owners = this.#aliveOwners()
     const membersWithNewServers = this.#membersWithNewServers()
     const serving = this.#count(isServing)
@@ -167,7 +167,9 @@ export class ServerTable {
         wasMemberKnown: !this.#neverClaimedKeys.has(server.key),
         halfClaimedAtMs: this.#halfClaimedAtMs,
         pauseUntilMs: mayPause ? this.guards.pauseUntilMs(server.key, nowMs) : undefined,
-        ...context,
+        nowMs,
+        joinedAtMs,
+        drainTimeoutMs,
       })
       server.decision = decision
       if (decision.reason.code === 'held-out') add(pausesLeftByPool, pool, -1)
@@ -181,6 +183,12 @@ export class ServerTable {
     for (const { key } of removed) this.#servers.delete(key)
     this.guards.setWeights(this.all())
     return { servers: this.snapshot(), removed, recheckAtMs }
+  }
+
+  /** False if a probe can tell nothing new, because the server is proven and nobody has lost it. */
+  needsProbe(key: string): boolean {
+    const server = this.#servers.get(key)
+    return server !== undefined && (!server.isProven || server.liveness === 'failed')
   }
 
   /** @returns whether the probe's result may change a decision */

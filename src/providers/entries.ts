@@ -97,9 +97,11 @@ function withWeightsInRange(servers: WantedServer[]): WantedServer[] {
 function withUniqueNames(servers: WantedServer[]): WantedServer[] {
   const addressName = ({ ip, port }: WantedServer) => `${ip}:${port}`
   const counts = new Map<string, number>()
-  for (const server of servers)
-    for (const name of new Set([server.name, addressName(server)]))
-      counts.set(name, (counts.get(name) ?? 0) + 1)
+  const count = (name: string) => counts.set(name, (counts.get(name) ?? 0) + 1)
+  for (const server of servers) {
+    count(server.name)
+    if (server.name !== addressName(server)) count(addressName(server))
+  }
   return servers.map(server =>
     counts.get(server.name) === 1 ? server : { ...server, name: addressName(server) },
   )

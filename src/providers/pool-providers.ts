@@ -109,7 +109,7 @@ export class PoolProviders implements AsyncDisposable {
     )
     this.#running = this.#isStopped ? [] : next
     for (const running of this.#running) this.#takeListing(running)
-    if (!this.#isStopped) this.#save()
+    if (!this.#isStopped && !isDeepStrictEqual(this.servers(), this.#saved)) this.#save()
     const gone = [...before, ...next].filter(running => !this.#running.includes(running))
     await Promise.all(gone.map(({ scope }) => scope[Symbol.asyncDispose]()))
   }
@@ -172,7 +172,7 @@ export class PoolProviders implements AsyncDisposable {
     const onChange = (causes: readonly Cause[]) => {
       if (!this.#running.includes(running)) return // `configure` takes its listing later
       this.#takeListing(running)
-      this.#save()
+      if (running.unknown === undefined) this.#save()
       this.#changes.notify(causes)
     }
     scope.defer(provider.onChange(onChange))
@@ -221,7 +221,6 @@ export class PoolProviders implements AsyncDisposable {
 
   #save(): void {
     const servers = this.servers()
-    if (isDeepStrictEqual(servers, this.#saved)) return
     this.#saved = servers
     this.#deps.file.write(servers).catch((failure: unknown) => {
       const reason = messageOf(failure)
@@ -258,7 +257,8 @@ function checked(list: ServerList, { source }: Provider) {
     const refusal = refusalOf(server)
     if (refusal !== undefined) refused.push(`${JSON.stringify(server.name.slice(0, 64))}: ${refusal}`)
     else if (servers.has(address)) ignored.push(`a second entry for ${address}`)
-    else servers.set(address, { ...server, source })
+    // With `{ ...server, source }`, V8 gives each object a class of its own. All later steps would be many times slower.
+    else servers.set(address, Object.assign({}, server, { source }))
   }
   return { servers: [...servers.values()], refused, ignored }
 }

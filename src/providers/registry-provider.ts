@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util'
 import {
   deferred,
   formatAddress,
@@ -51,6 +50,7 @@ class RegistryProvider implements Provider {
   readonly #review: TickTimer
   readonly #firstLook = deferred()
   #listing: Listing = { unknown: 'it has not answered yet' }
+  #listingJson = ''
   /** Undefined while the registry fails. */
   #entries: Entries | undefined
   #shrunk: { readonly listed: number; readonly kept: number } | undefined
@@ -145,8 +145,9 @@ class RegistryProvider implements Provider {
     const addressOf = (name: string) => this.#addresses.get(name)
     const isPending = (name: string) => addressOf(name).ip === undefined && !addressOf(name).failure
     const lookups = this.#addresses.follow(names)
-    if (names.some(isPending)) void lookups.then(() => this.#review.schedule(clock.nowMs() + PAUSE_MS))
-    const known = entries.filter(({ host }) => !names.includes(host) || !isPending(host))
+    const pending = new Set(names.filter(isPending))
+    if (pending.size > 0) void lookups.then(() => this.#review.schedule(clock.nowMs() + PAUSE_MS))
+    const known = entries.filter(({ host }) => !pending.has(host.toLowerCase()))
     const found = toServers(known, { pool, port, list: this.source.list, addressOf })
     if (isScaledToZero) this.#losses.clear()
     const kept = this.#losses.observe(found.servers, clock.nowMs())
@@ -160,7 +161,9 @@ class RegistryProvider implements Provider {
 
   #publish(listing: Listing): void {
     this.#firstLook.resolve()
-    if (isDeepStrictEqual(listing, this.#listing)) return
+    const json = JSON.stringify(listing) // for thousands of servers, much quicker than a deep comparison
+    if (json === this.#listingJson) return
+    this.#listingJson = json
     this.#listing = listing
     this.#changes.notify('unknown' in listing ? [] : [{ what: `${this.source.list} has changed` }])
   }

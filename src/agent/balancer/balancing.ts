@@ -322,9 +322,12 @@ export class Balancing implements BalancerForDrains {
   /** Returns the status with operators' drains. `refused` also counts members' invalid tags. */
   status(): BalancerStatus {
     const status = this.balancer.status()
+    const hasDrains = this.drains.active().length > 0
     const pools = status.pools.map(pool => ({
       ...pool,
-      servers: pool.servers.map(server => this.#withDrainReason(pool.name, server)),
+      servers: hasDrains
+        ? pool.servers.map(server => this.#withDrainReason(pool.name, server))
+        : pool.servers,
     }))
     return { ...status, pools, refused: status.refused + this.#invalidTagCount }
   }

@@ -8,7 +8,7 @@ type Events = Watch<{ readonly event: string; readonly data: unknown }>
 
 const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
-/** A reader with more unsent data is cut off. A `report` event for 200 servers has about 40 kB. */
+/** A reader with more unsent data, beside its largest event, is cut off. A `report` for 5,000 servers has over 1 MB. */
 const UNSENT_BYTES_MAX = 1024 * 1024
 /** Time for the last events when the agent ends. */
 const END_MS_MAX = 500
@@ -56,8 +56,10 @@ export class Streams implements AsyncDisposable {
     this.#open.add(response)
     response.writeHead(200, HEADERS).flushHeaders()
     let quietSeconds = 0
+    let largest = 0
     const write = (text: string) => {
-      if (response.writableLength > UNSENT_BYTES_MAX || !isAllowed()) response.destroy()
+      largest = Math.max(largest, text.length)
+      if (response.writableLength > UNSENT_BYTES_MAX + largest || !isAllowed()) response.destroy()
       else if (text !== '' && !response.writableEnded) {
         response.write(text)
         quietSeconds = 0

@@ -21,7 +21,9 @@ export function mergeByHeadline(findings: readonly Finding[]): MergedFinding[] {
   const groups = groupBy(wrong, finding => wordsOf({ ...finding, names: [] }, 'present'))
   return [...groups.values()].map(group => ({
     ...(group[0] as Finding),
-    names: [...new Set(group.map(subjectOf))].sort(byName),
+    names: sortedByName([...new Set(group.map(subjectOf))].map(name => ({ name }))).map(
+      ({ name }) => name,
+    ),
   }))
 }
 
@@ -63,9 +65,12 @@ export function inSentence(words: string): string {
 }
 
 /** Sorts `web-2` before `web-10`. `Intl.Collator` would add 30 ms to the start of each agent. */
-export function byName(a: string, b: string): number {
+export function sortedByName<T extends { readonly name: string }>(items: readonly T[]): T[] {
   const padded = (name: string) => name.replace(/\d+/g, digits => digits.padStart(10, '0'))
-  return padded(a) < padded(b) ? -1 : Number(a !== b)
+  return items
+    .map(item => ({ item, key: padded(item.name) }))
+    .sort((a, b) => (a.key < b.key ? -1 : Number(a.key !== b.key)))
+    .map(({ item }) => item)
 }
 
 function formFor(words: Words, nameCount: number): string {

@@ -24,7 +24,7 @@ import type { DrainFacts, Facts } from '../findings/facts.ts'
 import { type Finding, isStarting, sentenceOf } from '../findings/finding.ts'
 import { caseFindings } from '../findings/findings.ts'
 import { replicasOfInstance, sharedBy } from '../findings/replicas.ts'
-import { byName, noteOf } from './headline.ts'
+import { noteOf, sortedByName } from './headline.ts'
 import type { NamedHarm } from './verdict.ts'
 
 const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
@@ -51,7 +51,7 @@ export function poolsFor(facts: Facts, { pools }: BalancerStatus, canAskOthers: 
     const unique = new Map(
       [...ofTemplate, ...ofMembers.toReversed()].map(server => [server.id, server]),
     )
-    return { name: pool, servers: [...unique.values()].sort((a, b) => byName(a.name, b.name)) }
+    return { name: pool, servers: sortedByName([...unique.values()]) }
   })
 }
 
@@ -160,14 +160,12 @@ export function balancersFor(
   const others = members.filter(
     member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
   )
-  return [{ name: node, status: 'alive' }, ...others.toSorted((a, b) => byName(a.name, b.name))].map(
-    ({ name, status }) => {
-      if (status === 'failed') return { name, problem: 'is not heard' }
-      const isDown = all.some(({ balancer, effect }) => balancer === name && effect === 'down')
-      if (isDown) return { name, problem: 'HAProxy is down', isDown }
-      return { name, problem: name === node ? ownProblem : undefined }
-    },
-  )
+  return [{ name: node, status: 'alive' }, ...sortedByName(others)].map(({ name, status }) => {
+    if (status === 'failed') return { name, problem: 'is not heard' }
+    const isDown = all.some(({ balancer, effect }) => balancer === name && effect === 'down')
+    if (isDown) return { name, problem: 'HAProxy is down', isDown }
+    return { name, problem: name === node ? ownProblem : undefined }
+  })
 }
 
 /** Lists the shared addresses with their balancers. @param moves the number of moves of each address */
@@ -249,6 +247,7 @@ export function jobsFor(facts: Facts): ReportJob[] {
       note: `${formatCount(traffic?.sessions ?? 0, 'request')} left`,
     }))
   const starts = makeCases(facts)
+    .filter(about => about.service !== undefined)
     .flatMap(about => caseFindings(about).slice(0, 1))
     .filter(isStarting)
     .flatMap(({ about }) => about.service ?? [])

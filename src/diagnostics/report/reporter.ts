@@ -56,10 +56,12 @@ export interface ReporterDeps {
   readonly deploys: () => readonly ReportJob[]
 }
 
-/** Changes often come together. This pause makes one pass of them. Large sites pause up to 5 times as long. */
+/** Changes often come together. This pause makes one pass of them. Large sites pause longer. */
 const PASS_PAUSE_MS = 50
 /** Up to this many servers are read each second. Larger sites are read less often. */
 const SERVERS_PER_SECOND = 40
+/** A reading of 5,000 servers delays changes by a quarter of a second. So from 1,000 servers, the time grows again. */
+const SERVERS_PER_SECOND_MAX = 200
 /** The time between two passes while there is no harm, no job and no change. */
 const QUIET_PASS_SECONDS = 10
 /** An agent with a trouble is asked again after this time. `watched`: a page is open. */
@@ -226,7 +228,9 @@ export class Reporter {
     // The reason for a number of replicas has the rate of requests.
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
     const isQuiet = this.#own.effect === 'none' && jobs.length === 0 && !showsRate
-    const isPassDue = isQuiet ? second % QUIET_PASS_SECONDS === 0 : areServersDue
+    const isPassDue = isQuiet
+      ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsForAllServers()) === 0
+      : areServersDue
     if (this.#haveAddressesChanged() || mayChangeHeadline || isPassDue) this.wake()
     if (areServersDue && reading !== undefined)
       await balancing.traffic.readServers().catch(ignoreHaproxyError)
@@ -259,7 +263,6 @@ export class Reporter {
   }
 
   #sendTraffic(reading: Reading | undefined, areServersDue: boolean): void {
-    const { balancing } = this.#deps
     const atMs = this.#wallMs()
     const others = this.#others.messages(RATE_VALID_MS)
     const total = reading?.total ?? { requests: 0, failed: 0, waiting: 0 }
@@ -269,19 +272,26 @@ export class Reporter {
         { requests, failed, waiting, answerMs },
       ]),
     )
-    const servers = this.#now().report.pools.flatMap(({ name, servers }) =>
-      servers.flatMap(({ id, address = '', isSlow }) => {
-        const figures = reading && balancing.traffic.figuresOf(name, address, isSlow)
-        return figures === undefined ? [] : [[id, figures] as const]
-      }),
-    )
+    const servers =
+      (areServersDue ? undefined : this.#sample?.servers) ?? this.#figuresOfServers(reading)
     const balancers = Object.fromEntries(others.map(({ balancer, rate }) => [balancer, rate]))
-    this.#sample = { atMs, total, pools, balancers, servers: Object.fromEntries(servers) }
+    this.#sample = { atMs, total, pools, balancers, servers }
     this.past.addTraffic(this.#sample)
     this.#listeners.notify({
       event: 'traffic',
       data: areServersDue ? this.#sample : { ...this.#sample, servers: undefined },
     })
+  }
+
+  #figuresOfServers(reading: Reading | undefined) {
+    const { traffic } = this.#deps.balancing
+    const all = this.#now().report.pools.flatMap(({ name, servers }) =>
+      servers.flatMap(({ id, address = '', isSlow }) => {
+        const figures = reading && traffic.figuresOf(name, address, isSlow)
+        return figures === undefined ? [] : [[id, figures] as const]
+      }),
+    )
+    return Object.fromEntries(all)
   }
 
   /** Asks the agents of servers for the cause of a trouble. Does not wait for their answers. */
@@ -399,10 +409,11 @@ export class Reporter {
     return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
   }
 
-  /** Returns the time between two readings of the servers' counters: 1 to 5 s. */
+  /** Returns the time between two readings of the servers' counters: 1 to 5 s, and 25 s for 5,000 servers. */
   #secondsForAllServers(): number {
     const servers = this.#moment?.report.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
-    return Math.min(5, Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND)))
+    const secondsMin = Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND_MAX))
+    return Math.max(secondsMin, Math.min(5, Math.ceil(servers / SERVERS_PER_SECOND)))
   }
 }
 

@@ -104,6 +104,7 @@ export async function collectFacts(
 
 /** Finds a service of this host. On a balancer, a pool or member with this name has priority. */
 function findLocalService({ services, serf, balancer }: Sources, searchTerm: string | undefined) {
+  if (searchTerm === undefined) return undefined
   const others = balancer === undefined ? [] : [...balancer.status().pools, ...serf.members()]
   if (searchTerm === 'haproxy' || others.some(({ name }) => name === searchTerm)) return undefined
   return services().find(({ name }) => name === searchTerm)

@@ -2,6 +2,7 @@
 import {
   probe,
   formatAddress,
+  groupBy,
   listeningPorts,
   messageOf,
   MusterError,
@@ -83,9 +84,12 @@ async function serverFacts(
   const { balancer, serf, clock } = sources
   if (balancer === undefined) return []
   const { pools, drifts } = balancer.status()
+  const node = serf.local().name
   const statistics = await readStatistics(sources)
+  const byName = groupBy(statistics, row => row.server)
+  const byAddress = groupBy(statistics, row => row.address)
   const servers = pools
-    .flatMap(pool => pool.servers.map(server => ({ ...server, pool: pool.name })))
+    .flatMap(pool => pool.servers.map(server => ({ pool: pool.name, ...server })))
     .filter(server => matchesServer(searchTerm, server))
   // If there are too many servers, only those out of traffic are probed.
   const candidates =
@@ -96,16 +100,16 @@ async function serverFacts(
     const drift = drifts.findLast(drift => drift.server === `${pool}/${name}`)
     const target = probed.has(server) ? checkTarget(balancer.settings().pools[pool], server) : undefined
     return {
+      balancer: node, // first, because V8 would give each object that begins with a spread a class of its own
       ...server,
-      balancer: serf.local().name,
       address: formatAddress(server),
       reason: toSentence(reason),
       why: reason.code,
       haproxyWeight: weight, // replaced in the next line if HAProxy has the server
-      ...statisticsFor(statistics, server),
+      ...statisticsFor(byName, byAddress, server),
       recent: balancer.traffic.lastRequestsOf(pool, formatAddress(server)),
       drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
-      probe: await probeServer(sources, target, probeMs),
+      probe: target && (await probeServer(sources, target, probeMs)),
     }
   }
   return Promise.all(servers.map(factsOf))
@@ -137,25 +141,21 @@ async function readStatistics({ balancer, log }: Sources): Promise<readonly Serv
 
 type PoolServer = ServerStatus & { readonly pool: string }
 
-function statisticsFor(
-  statistics: readonly ServerStatistics[],
-  server: PoolServer,
-): Partial<ServerFacts> {
+type Rows = ReadonlyMap<string | undefined, readonly ServerStatistics[]>
+
+function statisticsFor(byName: Rows, byAddress: Rows, server: PoolServer): Partial<ServerFacts> {
   const address = formatAddress(server)
   // A free slot in HAProxy keeps its last address, so the slot's name must match too.
-  const isSame = (row: ServerStatistics) =>
+  const rows =
     server.slot === undefined
-      ? row.address === address || row.server === server.name
-      : row.server === server.slot && row.address === address
+      ? [...(byAddress.get(address) ?? []), ...(byName.get(server.name) ?? [])]
+      : (byName.get(server.slot) ?? []).filter(row => row.address === address)
   // If a user's template names the backend differently, search all backends.
-  const found =
-    statistics.find(row => row.backend === server.pool && isSame(row)) ?? statistics.find(isSame)
+  const found = rows.find(row => row.backend === server.pool) ?? rows[0]
   if (found === undefined) return {}
   const { status, weight, check, statusAgeMs, traffic } = found
   // A pool has a second backend with the same servers, for requests that are unsafe to repeat.
-  const unsafe = statistics.find(
-    row => row.backend === `${found.backend}.unsafe` && row.server === found.server,
-  )
+  const unsafe = byName.get(found.server)?.find(row => row.backend === `${found.backend}.unsafe`)
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
   return { status, haproxyWeight: weight, check, statusAgeMs, traffic: total }
 }

@@ -82,10 +82,13 @@ export class Decisions {
     this.guardListeners = new Listeners('guards', deps.log)
     this.checkListeners = new Listeners('checks', deps.log)
     this.table = new ServerTable(pool => this.#layout.probesMembersWithoutMuster(pool))
-    this.#prober = new Prober(deps, (key, isGood) => {
-      if (!this.table.recordProbe(key, isGood) || this.#isStale) return // if stale, a decision follows
-      this.#isStale = true
-      wake()
+    this.#prober = new Prober(deps, {
+      isNeeded: key => this.table.needsProbe(key),
+      onResult: (key, isGood) => {
+        if (!this.table.recordProbe(key, isGood) || this.#isStale) return // if stale, a decision follows
+        this.#isStale = true
+        wake()
+      },
     })
   }
 
@@ -119,16 +122,18 @@ export class Decisions {
     }
   }
 
-  /** The next decision needs `show stat`, for the guards or for a server that leaves. */
-  get needsStatistics(): boolean {
+  /** The next decision needs `show stat`: of all servers for the guards, or of the IP addresses of those that leave. */
+  get needsStatistics(): boolean | ReadonlySet<string> {
+    if (this.table.guards.isSampleDue(this.#deps.clock.nowMs())) return true
     const isLeaving = ({ liveness, drainingSinceMs }: Server) =>
       liveness === 'left' || liveness === 'unlisted' || drainingSinceMs !== undefined
-    return this.table.guards.isSampleDue(this.#deps.clock.nowMs()) || this.table.all().some(isLeaving)
+    const leaving = this.table.all().filter(isLeaving)
+    return leaving.length > 0 && new Set(leaving.map(({ wanted }) => wanted.ip))
   }
 
   /** A new decision is needed, even if HAProxy has not changed. */
   get isDue(): boolean {
-    return this.#isStale || this.needsStatistics
+    return this.#isStale || this.needsStatistics !== false
   }
 
   /** @returns undefined as long as it is unknown which servers belong to members */
@@ -222,7 +227,8 @@ export class Decisions {
     const lines = serverLines(loaded)
     const backends = new Set(loaded.map(({ title }) => /^(?:backend|listen) (\S+)/.exec(title)?.[1]))
     // Leave out servers with `track`: they only repeat the check results of others.
-    const inHaproxy = [...servers].filter(([key]) => lines.get(key)?.track === undefined)
+    const inHaproxy: [string, ObservedServer][] = []
+    for (const entry of servers) if (lines.get(entry[0])?.track === undefined) inHaproxy.push(entry)
     const byEndpoint = groupBy(inHaproxy, ([, state]) => formatAddress(state))
     let byName: typeof byEndpoint | undefined // made only if an address is not found
     const findByName = ({ pool, host, ip }: WantedServer) => {
@@ -304,16 +310,22 @@ interface ProbedServer {
   problem: string | undefined
 }
 
+interface ProbeOwner {
+  /** Without this, 5,000 new servers would be probed each second, and their decision would not get its turn. */
+  isNeeded(key: string): boolean
+  onResult(key: string, isGood: boolean): void
+}
+
 /** Probes servers repeatedly until they are no longer among the targets. */
 class Prober {
   readonly #deps: DecisionDeps
-  readonly #onResult: (key: string, isGood: boolean) => void
+  readonly #owner: ProbeOwner
   readonly #servers = new Map<string, ProbedServer>()
   readonly #queue = new JobQueue(PROBES_MAX)
 
-  constructor(deps: DecisionDeps, onResult: (key: string, isGood: boolean) => void) {
+  constructor(deps: DecisionDeps, owner: ProbeOwner) {
     this.#deps = deps
-    this.#onResult = onResult
+    this.#owner = owner
   }
 
   /** Probes these servers and no others. Probes of unchanged targets go on. */
@@ -341,11 +353,13 @@ class Prober {
     let retryMs = RETRY_MS_MIN
     while (!signal.aborted) {
       const options = { timeoutMs: PROBE_TIMEOUT_MS, clock, signal }
-      const { problem } = await this.#queue.run(() => probe(server.target, options))
+      const result = await this.#queue.run(async () =>
+        signal.aborted || !this.#owner.isNeeded(key) ? undefined : await probe(server.target, options),
+      )
       if (signal.aborted) return
-      server.problem = problem
-      const isGood = problem === undefined
-      this.#onResult(key, isGood)
+      server.problem = result?.problem
+      const isGood = server.problem === undefined
+      if (result !== undefined) this.#owner.onResult(key, isGood)
       await sleep(clock, isGood ? PAUSE_MS : retryMs, signal).catch(() => undefined) // aborted
       retryMs = isGood ? RETRY_MS_MIN : Math.min(retryMs * 2, PAUSE_MS)
     }

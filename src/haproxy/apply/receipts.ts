@@ -153,10 +153,11 @@ export function changesBetween(
 ): ServerChange[] {
   const oldServers = byKey(before)
   const newServers = byKey(after)
+  const removedServers = byKey(removed)
   const removals = before
     .filter(({ key }) => !newServers.has(key))
     .map((server): ServerChange => {
-      const decision = removed.find(({ key }) => key === server.key)?.decision
+      const decision = removedServers.get(server.key)?.decision
       const reason: Reason = decision?.reason ?? { code: 'no-pool' } // its pool was removed
       return { ...namesOf(server), before: stateOf(server), after: null, reason }
     })

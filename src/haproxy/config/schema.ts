@@ -183,7 +183,7 @@ const pool = settings({
     .min(1)
     .default(20)
     .describe(
-      'Places for servers, if the template uses `slots`. If less than a quarter is free, a reload adds more.',
+      'Places for servers, if the template uses `slots`. If less than a quarter is free (a tenth from 1,000 servers), a reload adds more.',
     ),
 })
 

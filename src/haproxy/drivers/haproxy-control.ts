@@ -13,7 +13,7 @@ import {
   parseServersState,
   payloadOf,
 } from '../runtime/commands.ts'
-import { addStatistics, SHOW_STATISTICS } from '../runtime/statistics.ts'
+import { addStatistics, SHOW_STATISTICS, showStatisticsOf } from '../runtime/statistics.ts'
 import {
   assertAccepted,
   checkConfig,
@@ -94,20 +94,24 @@ export class HaproxyControl {
   /**
    * Asks the worker for its servers. If somebody else has reloaded or restarted HAProxy, also
    * finds out what the new worker has loaded.
+   * @param withStatistics of all servers, or at least of those with these IP addresses
    * @throws RuntimeSocketError
    */
   async observe(
-    withStatistics: boolean,
+    withStatistics: boolean | ReadonlySet<string>,
   ): Promise<{ readonly workerPid: number; readonly servers: ReadonlyMap<string, ObservedServer> }> {
     return this.#withSession(async session => {
       const [workerPid, shown, stat] = await Promise.all([
         pidOf(session),
         session.command('show servers state'),
-        withStatistics ? session.command(SHOW_STATISTICS) : undefined,
+        withStatistics === true ? session.command(SHOW_STATISTICS) : undefined,
       ])
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const servers = parseServersState(shown)
       if (stat !== undefined) addStatistics(servers, stat)
+      const more = typeof withStatistics === 'boolean' ? [] : showStatisticsOf(withStatistics, shown)
+      for (const answer of await Promise.all(more.map(line => session.command(line))))
+        addStatistics(servers, answer)
       return { workerPid, servers }
     })
   }

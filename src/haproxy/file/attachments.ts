@@ -71,7 +71,8 @@ export function references(structure: Structure): readonly Reference[] {
   const bases = basesIn(structure)
   const allLines = structure.flatMap(({ lines, servers }) => [
     ...lines,
-    ...servers.map(({ rest }) => `server ${rest}`),
+    // Thousands of servers differ only in these two settings.
+    ...new Set(servers.map(({ rest }) => `server ${rest}`.replaceAll(/ (?:id|track) \S+/g, ''))),
   ])
   for (const line of allLines)
     for (const { kind, path } of referencesIn(line, bases)) {

@@ -112,6 +112,5 @@ function proxiesOf(structure: Structure): ProxySection[] {
  * last resort, and `track` uses the check of another server.
  */
 function lacksCheck({ checked, track, rest }: ServerLine): boolean {
-  const words = rest.split(' ')
-  return !checked && track === undefined && !words.includes('backup') && !words.includes('no-check')
+  return !checked && track === undefined && !/(?:^| )(?:backup|no-check)(?: |$)/.test(rest)
 }

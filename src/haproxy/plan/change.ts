@@ -41,10 +41,11 @@ export function isSameHaproxy(before: Observation | undefined, now: Observation)
     return false
   if (now.wantedAttachments.size > 0) return false // only `plan` can compare them
   if (before.servers.size !== now.servers.size) return false
-  return [...now.servers].every(([key, server]) => {
+  for (const [key, server] of now.servers) {
     const old = before.servers.get(key)
-    return COMPARED_FIELDS.every(field => old?.[field] === server[field])
-  })
+    if (COMPARED_FIELDS.some(field => old?.[field] !== server[field])) return false
+  }
+  return true
 }
 
 /** A change of HAProxy: the new file, and the plan that puts the change in force. */
@@ -161,18 +162,33 @@ function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {
     return { ip, port, weight: fixedWeight, maxconn, admin: undefined, owner: 'user' }
   }
   const isTracking = line.track !== undefined // then its state follows another server
-  if (server === 'free') return { admin: isTracking ? undefined : 'maint', ...SETTINGS_STAY, maxconn }
+  if (server === 'free')
+    return {
+      ip: undefined,
+      port: undefined,
+      weight: undefined,
+      maxconn,
+      admin: isTracking ? undefined : 'maint',
+    }
   const { targetState } = server.decision
   const isEntering = targetState === 'entering'
-  const admin = isEntering ? 'drain' : targetState // a drained server gets checks, but no traffic
+  const state = isEntering ? 'drain' : targetState // a drained server gets checks, but no traffic
   const startsDown = !server.isProven || server.checksFail
-  const common = { maxconn, admin: isTracking ? undefined : admin, startsDown }
+  const admin = isTracking ? undefined : state
   if (isEntering) {
     const { wanted } = server // not from `line`, which is still a free slot in the file
-    return { ip: wanted.ip, port: wanted.port, weight: server.weight, ...common }
+    return { ip: wanted.ip, port: wanted.port, weight: server.weight, maxconn, admin, startsDown }
   }
   const isDraining = targetState === 'drain' // then `weight` is 0, which must not be sent
-  return { ip, port, weight: isDraining ? undefined : weight, owner: 'muster', ...common }
+  return {
+    ip,
+    port,
+    weight: isDraining ? undefined : weight,
+    maxconn,
+    admin,
+    startsDown,
+    owner: 'muster',
+  }
 }
 
 /**

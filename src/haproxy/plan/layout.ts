@@ -131,7 +131,9 @@ export class Layout {
     const inFile = serversInFile(this.inOwnPools(servers))
     const slots = new Map<string, readonly Readonly<Slot>[]>()
     if (this.usesSlots) for (const [pool, map] of this.#slots) slots.set(pool, map.slots)
-    const checkCount = this.usesSlots ? [...slots.values()].flat().length : inFile.length
+    const checkCount = this.usesSlots
+      ? [...slots.values()].reduce((sum, { length }) => sum + length, 0)
+      : inFile.length
     const data = inFile.map(toTemplateServer)
     const key = JSON.stringify([checkCount, data, inFile.map(server => this.slotOf(server))])
     if (this.#lastFile?.key === key) return this.#lastFile
@@ -237,6 +239,9 @@ const FREE_SHARE_MIN = 0.25
 const SLOTS_BLOCK = 20
 /** From this number of servers on, a pool gets fewer free slots: each slows down every update. */
 const LARGE_POOL = 300
+/** From this number on, it gets even fewer: enough for the surge of a rollout, which is a quarter. */
+const HUGE_POOL = 1_000
+const HUGE_FREE_SHARE_MIN = 0.1
 
 /** The slots of one pool. */
 export class SlotMap {
@@ -244,6 +249,12 @@ export class SlotMap {
   readonly #slots: Slot[] = []
   readonly #byOccupant = new Map<string, Slot>()
   #releaseCount = 0
+  /** `assign` has added slots. So a reload comes anyway, and it shall bring the whole reserve. */
+  #hasRunOut = false
+  /** The slots that were free at the last release or growth. Without them, filling 5,000 slots takes a second. */
+  #free:
+    | { readonly bestLast: Slot[]; readonly byLastOccupant: Map<string | undefined, Slot> }
+    | undefined
 
   /** @param before the previous slots. They are copied, so that servers keep their slots */
   constructor(sizeMin: number = SLOTS_BLOCK, before?: SlotMap) {
@@ -277,7 +288,10 @@ export class SlotMap {
   assign(endpoint: string, member?: string): void {
     let slot = this.#byOccupant.get(endpoint)
     if (slot === undefined) {
-      if (this.freeCount === 0) this.growTo(sizeFor(this.#byOccupant.size + 1))
+      if (this.freeCount === 0) {
+        this.growTo(sizeFor(this.#byOccupant.size + 1))
+        this.#hasRunOut = true
+      }
       slot = this.#chooseFree(endpoint)
       this.#occupy(slot, endpoint)
     }
@@ -288,6 +302,7 @@ export class SlotMap {
     for (let number = this.#slots.length + 1; number <= size; number++) {
       const free = { occupant: undefined, lastOccupant: undefined, member: undefined, releaseNumber: 0 }
       this.#slots.push({ number, name: `slot${number}`, ...free })
+      this.#free = undefined
     }
   }
 
@@ -303,11 +318,15 @@ export class SlotMap {
     this.#byOccupant.delete(endpoint)
     slot.occupant = undefined
     slot.releaseNumber = ++this.#releaseCount
+    this.#free = undefined
   }
 
   growIfNeeded(): void {
-    if (this.freeCount < this.#slots.length * FREE_SHARE_MIN)
-      this.growTo(sizeFor(this.#byOccupant.size))
+    const occupied = this.#byOccupant.size
+    const shareMin = occupied < HUGE_POOL ? FREE_SHARE_MIN : HUGE_FREE_SHARE_MIN
+    if (this.#hasRunOut || this.freeCount < this.#slots.length * shareMin)
+      this.growTo(sizeFor(occupied))
+    this.#hasRunOut = false
   }
 
   #occupy(slot: Slot, endpoint: string): void {
@@ -318,13 +337,27 @@ export class SlotMap {
   }
 
   #chooseFree(endpoint: string): Slot {
-    const free = this.#slots.filter(slot => slot.occupant === undefined)
-    const former = free.find(slot => slot.lastOccupant === endpoint)
-    return former ?? free.reduce((a, b) => (b.releaseNumber < a.releaseNumber ? b : a))
+    const isFree = (slot: Slot | undefined) => slot?.occupant === undefined
+    if (this.#free === undefined) {
+      const bestLast = this.#slots
+        .filter(isFree)
+        .sort((a, b) => a.releaseNumber - b.releaseNumber)
+        .reverse()
+      this.#free = {
+        bestLast,
+        byLastOccupant: new Map(bestLast.map(slot => [slot.lastOccupant, slot])),
+      }
+    }
+    const { bestLast, byLastOccupant } = this.#free
+    const former = byLastOccupant.get(endpoint)
+    if (former !== undefined && isFree(former)) return former
+    while (!isFree(bestLast.at(-1))) bestLast.pop()
+    return bestLast.at(-1) as Slot
   }
 }
 
-/** Returns 2 or 3 times the number of occupied slots, because each growth needs a reload. */
+/** Returns 1.4 to 3 times the number of occupied slots, because each growth needs a reload. */
 function sizeFor(occupied: number): number {
-  return Math.ceil((occupied * (occupied < LARGE_POOL ? 3 : 2)) / SLOTS_BLOCK) * SLOTS_BLOCK
+  const factor = occupied < LARGE_POOL ? 3 : occupied < HUGE_POOL ? 2 : 1.4
+  return Math.ceil((occupied * factor) / SLOTS_BLOCK) * SLOTS_BLOCK
 }

@@ -196,7 +196,8 @@ function downServers(running: Running, wanted: Wanted): Set<string> {
     const target = wanted.servers.get(server)
     if (target === undefined || line.disabled || line.track !== undefined || !line.checked) continue
     if ((target.admin ?? 'ready') !== 'ready') continue
-    if (target.startsDown === true || downEndpoints.has(endpointKey(server, line))) down.add(server)
+    const isDown = downEndpoints.size > 0 && downEndpoints.has(endpointKey(server, line))
+    if (target.startsDown === true || isDown) down.add(server)
   }
   return down
 }
@@ -222,8 +223,10 @@ function afterReload(running: Running, wanted: Wanted): Command[] {
 
 /** Lists servers as `web 10.0.0.2:3000`, not by name: a new template may change the names. */
 function endpointsOf({ servers }: Running, matches: (server: LiveServer) => boolean): Set<string> {
-  const ready = [...servers].filter(([, live]) => live.admin === 'ready' && matches(live))
-  return new Set(ready.map(([server, live]) => endpointKey(server, live)))
+  const endpoints = new Set<string>()
+  for (const [server, live] of servers)
+    if (live.admin === 'ready' && matches(live)) endpoints.add(endpointKey(server, live))
+  return endpoints
 }
 
 function endpointKey(server: string, { ip = '', port = 0 }: Pick<ServerTarget, 'ip' | 'port'>): string {

@@ -43,3 +43,15 @@ test('two servers never share a slot', () => {
     }),
   )
 })
+
+test('a pool of 5,000 servers has room for the surge of a rollout, and not much more', () => {
+  const slots = new SlotMap(20)
+  const fill = (count: number) => {
+    for (let n = 0; n < count; n++) slots.assign(`s${n}`)
+    slots.growIfNeeded()
+    return slots.slots.length
+  }
+  const size = fill(5_000)
+  expect(size).toBeLessThanOrEqual(7_000)
+  expect(fill(6_250)).toBe(size)
+})

@@ -3,6 +3,25 @@ import type { ObservedServer } from '../../pool/index.ts'
 /** Shows all servers of all backends: -1 means all, and 4 means only servers. */
 export const SHOW_STATISTICS = 'show stat -1 4 -1'
 
+/** One question for all is best if HAProxy has fewer servers than this, or if more are wanted. */
+const SINGLE_QUESTIONS_MAX = 200
+
+/**
+ * Returns the commands that show the servers with these IP addresses. All 14,000 lines of a large pool have 4 MB.
+ * @param states the answer to `show servers state`
+ */
+export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
+  const commands: string[] = []
+  let count = 0
+  for (const [, backendId, serverId, ip = ''] of states.matchAll(/^(\d+) \S+ (\d+) \S+ (\S+)/gm)) {
+    count++
+    if (ips.has(ip)) commands.push(`show stat ${backendId} 4 ${serverId}`)
+  }
+  return count <= SINGLE_QUESTIONS_MAX || commands.length > SINGLE_QUESTIONS_MAX
+    ? [SHOW_STATISTICS]
+    : commands
+}
+
 /** A server in the answer to `show stat`. Counters restart at 0 with each reload. */
 export type ServerStatistics = Readonly<ReturnType<typeof statisticsOf>>
 
@@ -12,9 +31,11 @@ type StatRow = (column: string) => string
 /** Reads `show stat` by column names, because newer versions have more columns. */
 export function statRows(csv: string): StatRow[] {
   const [head = '', ...rows] = csv.split('\n').filter(row => row !== '')
-  const columns = new Map(cellsOf(head.replace(/^# /, '')).map((name, index) => [name, index]))
+  const names = cellsOf(head.replace(/^# /, ''))
+  const columns = new Map(names.map((name, index) => [name, index]))
+  const used = columns.get('-') // half of each row follows this column: the counters of HTTP/2 and TLS
   return rows.map(row => {
-    const cells = cellsOf(row)
+    const cells = cellsOf(row, used)
     return column => cells[columns.get(column) ?? -1] ?? ''
   })
 }
@@ -95,14 +116,14 @@ export function addStatistics(servers: Map<string, ObservedServer>, stat: string
     const server = servers.get(key)
     if (server === undefined) continue
     const { responseMs, requests, retries, redispatches } = found.traffic
-    const statistics = {
+    servers.set(key, {
       sessions: sessionsOn(found),
       responseMs,
       requests,
       // A request that is sent again to another server after a bad answer counts as both.
       retries: Math.max(retries, redispatches),
-    }
-    servers.set(key, { ...server, ...statistics })
+      ...server, // last, because V8 would give each object that begins with a spread a class of its own
+    })
   }
 }
 
@@ -166,8 +187,8 @@ function trafficOf(row: StatRow) {
 
 const MESSAGE_LENGTH_MAX = 256
 
-function cellsOf(row: string): string[] {
-  if (!row.includes('"')) return row.split(',')
+function cellsOf(row: string, countMax?: number): string[] {
+  if (!row.includes('"')) return row.split(',', countMax)
   return [...row.matchAll(/(?:^|,)(?:"((?:[^"]|"")*)"|([^,]*))/g)].map(([, quoted, plain]) =>
     quoted === undefined ? (plain ?? '') : quoted.replaceAll('""', '"'),
   )

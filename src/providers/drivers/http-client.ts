@@ -8,6 +8,8 @@ import { type Connection, type Endpoint, networkProblem, tlsOptionsOf } from './
 /** Consul's answer for 5,000 instances has about 10 MiB. */
 const ANSWER_BYTES_MAX = 32 * 2 ** 20
 const ERROR_BYTES_MAX = 16 * 2 ** 10
+/** The reader of a watch pauses between two lists. With Node's 16 kB, it would get one large event for each pause. */
+const READ_AHEAD_BYTES = 4 * 2 ** 20
 const ANSWER_MS_MAX = 10_000
 /** With dropped packets, the next address is tried after this time. */
 const CONNECT_MS_MAX = 3_000
@@ -190,6 +192,7 @@ async function send(endpoint: Endpoint, connection: Connection, request: HttpReq
       ...request.headers,
     },
     agent: false,
+    highWaterMark: READ_AHEAD_BYTES,
   }
   if (!endpoint.usesTls) return plainRequest(options).end(content)
   const https = await import('node:https')

@@ -6,6 +6,8 @@ const FILE_BYTES_MAX = 16 * 2 ** 20
 export class JsonFile {
   readonly #path: string
   readonly #writes = new JobQueue()
+  /** The write that has not begun. A newer value replaces its value, so a slow disk piles nothing up. */
+  #waiting: { value: unknown; readonly done: Promise<void> } | undefined
 
   constructor(path: string) {
     this.#path = path
@@ -28,6 +30,15 @@ export class JsonFile {
 
   /** @throws the system's error. Then the file is unchanged */
   write(value: unknown): Promise<void> {
-    return this.#writes.run(() => writeFileAtomic(this.#path, JSON.stringify(value)))
+    this.#waiting ??= { value, done: this.#writes.run(() => this.#writeWaiting()) }
+    this.#waiting.value = value
+    return this.#waiting.done
+  }
+
+  async #writeWaiting(): Promise<void> {
+    await Promise.resolve() // `write` may not have set `#waiting` yet
+    const { value } = this.#waiting ?? {}
+    this.#waiting = undefined
+    await writeFileAtomic(this.#path, JSON.stringify(value))
   }
 }
