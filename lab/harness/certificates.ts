@@ -22,11 +22,9 @@ export async function makeCertificate(
   const files = { ca_file: path('ca'), cert_file: path('cert'), key_file: path('key') }
   const make = 'openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1'.split(' ')
   await tier.exec(...make, '-subj', '/CN=authority', '-keyout', path('ca-key'), '-out', files.ca_file)
-  await tier.exec(
-    ...make,
-    ...['-subj', subject, '-keyout', files.key_file, '-out', files.cert_file],
-    ...['-CA', files.ca_file, '-CAkey', path('ca-key'), '-addext', 'basicConstraints=CA:FALSE'],
-    ...['-addext', `subjectAltName=${ips.map(ip => `IP:${ip}`).join()}`],
-  )
+  const own = ['-subj', subject, '-keyout', files.key_file, '-out', files.cert_file]
+  const signer = ['-CA', files.ca_file, '-CAkey', path('ca-key')]
+  const extensions = ['basicConstraints=CA:FALSE', `subjectAltName=${ips.map(ip => `IP:${ip}`).join()}`]
+  await tier.exec(...make, ...own, ...signer, ...extensions.flatMap(text => ['-addext', text]))
   return files
 }
