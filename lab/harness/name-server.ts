@@ -25,8 +25,14 @@ export class NameServer {
     writeFileSync(this.#hostsFile, '')
     const started = this.#tier.run('dnsmasq', [
       programPath('dnsmasq'),
-      ...['--no-daemon', '--conf-file=/dev/null', '--no-resolv', '--no-hosts', '--local=/test/'],
-      ...['--bind-interfaces', `--listen-address=${this.#tier.ip(1)}`, `--port=${PORT}`],
+      '--no-daemon',
+      '--conf-file=/dev/null',
+      '--no-resolv',
+      '--no-hosts',
+      '--local=/test/',
+      '--bind-interfaces',
+      `--listen-address=${this.#tier.ip(1)}`,
+      `--port=${PORT}`,
       `--addn-hosts=${this.#hostsFile}`,
       ...flags,
     ])

@@ -27,7 +27,7 @@ function listedHosts(tier: Tier, write: (ips: string[]) => Promise<void> | void)
       await update()
     },
     stop: (host: number) => tier.signal(`web-${host}-web`, 'KILL'),
-    async forget() {
+    forget: async () => {
       hosts.clear()
       await update()
     },
