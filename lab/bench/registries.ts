@@ -25,6 +25,8 @@ const FIRST_HOST = 10
 /** Together they fill Traefik's interval of 15 s. */
 const NEW_HOSTS = [11, 12, 13, 14, 15, 16, 17, 18]
 const BETWEEN_HOSTS_MS = 1_900
+/** A server without a request until then has been missed. */
+const NEW_HOSTS_MS_MAX = 60_000
 const POLL_MS = 2
 const SHUTDOWN_DELAY_MS = 5_000
 const REQUESTS_PER_SECOND = 20
@@ -124,6 +126,8 @@ async function list({ tier, consul, nomad }: Rig, registry: Registry, host: numb
       ...service,
       ID: `new-${host}`,
       Port: tier.ports.web,
+      // Traefik's watch can miss an instance without a check.
+      Check: { TTL: '1h', Status: 'passing' },
     })
     return atMs
   }
@@ -152,22 +156,18 @@ async function firstAnswers(site: string, ips: readonly string[]): Promise<numbe
     const ip = await ask(site)
     if (!times.has(ip)) times.set(ip, performance.now())
   }
-  await eventually(askOnce, () => ips.every(ip => times.has(ip)), POLL_MS)
-  return ips.map(ip => times.get(ip) ?? 0)
+  const endMs = performance.now() + NEW_HOSTS_MS_MAX
+  await eventually(askOnce, () => ips.every(ip => times.has(ip)) || performance.now() > endMs, POLL_MS)
+  return ips.map(ip => times.get(ip) ?? Number.POSITIVE_INFINITY)
 }
 
 async function failuresInUpdate({ tier, nomad }: Rig): Promise<[string, Figures][]> {
-  const Services = REGISTRIES.map(registry => ({
-    Name: 'web',
-    Provider: registry,
-    Address: nomad.ip,
-    PortLabel: 'http',
-    Tags: tagsFor(registry, 'web'),
-  }))
   const sites = REGISTRIES.flatMap(registry => MAKES.map(make => urlOf(tier, make, registry, 'web')))
   const deploy = async (version: string) => {
-    await nomad.run({ count: 3, version, shutdownDelayMs: SHUTDOWN_DELAY_MS, group: { Services } })
-    await nomad.untilDeployed()
+    const job = { count: 3, version, shutdownDelayMs: SHUTDOWN_DELAY_MS }
+    for (const provider of REGISTRIES)
+      await nomad.run({ ...job, name: provider, provider, tags: tagsFor(provider, 'web') })
+    for (const name of REGISTRIES) await nomad.untilDeployed(name)
     for (const site of sites)
       await eventually(
         () => askMany(site),
