@@ -230,7 +230,6 @@ describe('with an open port', () => {
   })
 
   test('the task of a node that is down stays as lost, until another has taken its place', async () => {
-    await swarm.docker('swarm update --dispatcher-heartbeat=2s')
     await swarm.createService('web', '--replicas=2', '--replicas-max-per-node=1', HOST_PORT)
     await swarm.createService('moves', '--replicas=2', HOST_PORT)
     const [provider, moves] = [await follow('web'), await follow('moves')]
