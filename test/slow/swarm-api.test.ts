@@ -277,6 +277,25 @@ test("TLS with a client certificate works by Docker's variables, and by settings
   await untilListed(await follow('web', { settings: {}, env }), [/ready/])
 })
 
+test('a second manager gives the same list, and the loss of the leader is an error, not an empty list', async () => {
+  swarm = await Swarm.open()
+  await using opened = await Tier.open(swarm)
+  tier = opened
+  await swarm.start(tier)
+  await swarm.createService('web', '--mode=global', HOST_PORT)
+  await swarm.docker(`node promote ${await swarm.nodeId(WORKER)}`)
+  const provider = await follow('web', { settings: { swarm: { address: [swarm.addressOf(WORKER)] } } })
+  await untilListed(
+    provider,
+    [MANAGER, WORKER].map(host => new RegExp(`^${tier.ip(host)}:\\d+ ready`)),
+  )
+  const lists: object[] = []
+  provider.onChange(() => lists.push(provider.list()))
+  await swarm.engines.kill(MANAGER)
+  await untilListed(provider, [/does not have a leader|has not answered within/])
+  expect(lists.filter(list => !('unknown' in list))).toEqual([])
+})
+
 type Followed = Awaited<ReturnType<typeof followRegistry>>
 
 function contextOf(more: Partial<PoolContext>): PoolContext {
@@ -332,7 +351,7 @@ async function untilListed(provider: Followed, wanted: readonly (string | RegExp
 /** Starts a server that ends with the test. @returns its `ip:port` */
 async function serve(listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, tier.ip(OWN))
-  onTestFinished(() => void server.close().closeAllConnections())
+  onTestFinished(() => server.close().closeAllConnections())
   await once(server, 'listening')
   return `${tier.ip(OWN)}:${(server.address() as AddressInfo).port}`
 }
