@@ -90,13 +90,14 @@ export class Swarm implements TierHosts {
       SERVER_IP: 'unknown',
       SERVER_LEDGER: join(directory, 'tasks.ledger'),
     }
+    const command = [EMPTY_IMAGE, 'sh', '-c', NAMED, this.#nameFile, node, webapp]
     await this.docker(
       `service create --detach --no-resolve-image --endpoint-mode=dnsrr --name=${name}`,
       ...Object.entries(env).map(pair => `--env=${pair.join('=')}`),
       ...this.engines.paths.map(path => `--mount=type=bind,src=${path},dst=${path},readonly`),
       `--mount=type=bind,src=${directory},dst=${directory}`,
       ...options,
-      ...[EMPTY_IMAGE, 'sh', '-c', NAMED, this.#nameFile, node, webapp],
+      ...command,
     )
   }
 
@@ -122,6 +123,7 @@ export class Swarm implements TierHosts {
   async #startManager(flags: readonly string[] = [], env: Record<string, string> = {}): Promise<void> {
     await this.#startEngine(MANAGER, flags, env)
     // The LAN of the tier is in the default range of overlay networks.
+    const command = [EMPTY_IMAGE, 'sh', '-c', NAMED, this.#nameFile, node, webapp]
     await this.docker(
       `swarm init --advertise-addr=${this.ip(MANAGER)} --default-addr-pool=10.99.0.0/16`,
     )
