@@ -162,7 +162,7 @@ export interface ServerSample {
 }
 
 const SAMPLE_INTERVAL_MS = 5_000
-/** A sample of 5,000 servers delays other changes by a quarter of a second. So they get one every 25 s. */
+/** A sample of 5,000 servers reads 4 MB, and delays other changes. So they get one every 25 s. */
 const SAMPLE_MS_PER_SERVER = 5
 /** This many slow samples in a row halve a server's traffic. This many good samples double it. */
 const SAMPLES_IN_A_ROW = 3

@@ -58,9 +58,11 @@ export interface ReporterDeps {
 
 /** Changes often come together. This pause makes one pass of them. Large sites pause longer. */
 const PASS_PAUSE_MS = 50
+/** The same from 1,000 servers. A pass then costs as much as a change in HAProxy, which is more urgent. */
+const HUGE_PASS_PAUSE_MS = 200
 /** Up to this many servers are read each second. Larger sites are read less often. */
 const SERVERS_PER_SECOND = 40
-/** A reading of 5,000 servers delays changes by a quarter of a second. So from 1,000 servers, the time grows again. */
+/** A reading of 5,000 servers has 4 MB, and delays changes. So from 1,000 servers, the time grows again. */
 const SERVERS_PER_SECOND_MAX = 200
 /** The time between two passes while there is no harm, no job and no change. */
 const QUIET_PASS_SECONDS = 10
@@ -201,7 +203,8 @@ export class Reporter {
   async #runPasses(): Promise<void> {
     const { clock } = this.#deps.sources
     do {
-      await sleep(clock, PASS_PAUSE_MS * this.#secondsForAllServers())
+      const seconds = this.#secondsForAllServers()
+      await sleep(clock, seconds * (seconds > 5 ? HUGE_PASS_PAUSE_MS : PASS_PAUSE_MS))
       this.#isPassRequested = false
       if (this.#bye !== undefined) break
       await this.#passQueue.run(() => this.#pass()).catch(failure => this.#logFailure(failure))
