@@ -6,7 +6,15 @@ import { expect, test } from 'vitest'
 import { DEPLOYMENTS, type Kubernetes } from '../../lab/harness/kubernetes.ts'
 import { WORKERS_APP } from '../../lab/harness/programs.ts'
 import type { TestProcess } from '../../lab/harness/test-process.ts'
-import { ask, loadOn, PATIENT_CHECK, poolOf, Tier, type TierAgent, verdictOn } from '../../lab/harness/tier.ts'
+import {
+  ask,
+  loadOn,
+  PATIENT_CHECK,
+  poolOf,
+  Tier,
+  type TierAgent,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { addService, openHosts, POD_HOSTS, ROLE, startCluster } from '../support/kubernetes.ts'
 import { untilWarning } from '../support/registry-conformance.ts'
@@ -21,7 +29,9 @@ test('a deployment follows the traffic, loses no request in a rollout, goes to z
   load.rateFactor = 10
   await site.untilReplicas(3)
   const old = (await cluster.pods()).map(({ metadata }) => metadata.name)
-  await cluster.ask('PATCH', WEB, { spec: { template: cluster.podOf({ app: 'web' }, { image: 'app:2' }) } })
+  await cluster.ask('PATCH', WEB, {
+    spec: { template: cluster.podOf({ app: 'web' }, { image: 'app:2' }) },
+  })
   await eventually(
     () => cluster.pods(),
     pods => pods.every(({ metadata }) => !old.includes(metadata.name)),
@@ -47,16 +57,24 @@ test('a missing right, an autoscaler and a rollout each hold Muster back, and it
   const autoscaler = { metadata: { name: 'keda-hpa-web' }, spec: { scaleTargetRef, maxReplicas: 9 } }
   await cluster.ask('POST', AUTOSCALERS, autoscaler)
   await cluster.apply(ROLE)
-  await untilWarning(balancer, /HorizontalPodAutoscaler keda-hpa-web sets the replicas of deployment prod\/web/)
+  await untilWarning(
+    balancer,
+    /HorizontalPodAutoscaler keda-hpa-web sets the replicas of deployment prod\/web/,
+  )
 
   site.startsPods = false
-  await cluster.ask('PATCH', WEB, { spec: { template: cluster.podOf({ app: 'web' }, { image: 'app:2' }) } })
+  await cluster.ask('PATCH', WEB, {
+    spec: { template: cluster.podOf({ app: 'web' }, { image: 'app:2' }) },
+  })
   await eventually(
     () => cluster.ask<{ status: { replicas: number } }>('GET', WEB),
     ({ status }) => status.replicas === 2,
   )
   await cluster.ask('DELETE', `${AUTOSCALERS}/keda-hpa-web`)
-  await untilWarning(balancer, /should have 3 replicas, but deployment prod\/web keeps 1 until a rollout is over/)
+  await untilWarning(
+    balancer,
+    /should have 3 replicas, but deployment prod\/web keeps 1 until a rollout is over/,
+  )
   site.startsPods = true
   await site.untilReplicas(3)
 })
@@ -99,7 +117,8 @@ class Site implements AsyncDisposable {
     })
     await eventually(
       look,
-      ({ wanted, states }) => wanted === count && states.length === count && states.every(state => state === 'ready'),
+      ({ wanted, states }) =>
+        wanted === count && states.length === count && states.every(state => state === 'ready'),
     )
   }
 
@@ -113,8 +132,10 @@ class Site implements AsyncDisposable {
     for (; !this.#isOver; await pause(200))
       for (const { metadata, status } of await this.cluster.pods()) {
         const { name, deletionTimestamp } = metadata
-        if (deletionTimestamp !== undefined) await this.#stop(name).catch(() => undefined) // the next round
-        else if (status.podIP === undefined && this.startsPods) await this.#start(name).catch(() => undefined)
+        if (deletionTimestamp !== undefined)
+          await this.#stop(name).catch(() => undefined) // the next round
+        else if (status.podIP === undefined && this.startsPods)
+          await this.#start(name).catch(() => undefined)
       }
   }
 
@@ -125,7 +146,10 @@ class Site implements AsyncDisposable {
     const SERVER_LEDGER = `${this.tier.directory}/${name}.ledger`
     const env = { HOST, PORT: '3000', SERVER_NAME: name, SERVER_LEDGER, WORKERS: '50', WORK_MS: '200' }
     if (!this.#running.has(name))
-      this.#running.set(name, { host, process: this.tier.run(name, [process.execPath, WORKERS_APP], env, host) })
+      this.#running.set(name, {
+        host,
+        process: this.tier.run(name, [process.execPath, WORKERS_APP], env, host),
+      })
     // The readiness probe.
     if ((await ask(`http://${HOST}:3000/`)).startsWith(name)) await this.cluster.report(name, [HOST])
   }

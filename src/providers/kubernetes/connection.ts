@@ -1,6 +1,5 @@
 /** Finds the API server, and who the agent is there: settings, then `KUBECONFIG`, the pod's service account, `~/.kube/config`. */
 import { isIPv6 } from 'node:net'
-import { homedir } from 'node:os'
 import { join } from 'node:path'
 import {
   type Connection,
@@ -54,7 +53,7 @@ async function readProfile({ settings, env }: Access): Promise<Profile | undefin
     if (env['KUBERNETES_SERVICE_HOST'] !== undefined) return await readServiceAccount(env, needsUser)
     if (address !== undefined) return undefined // the file in the home may be for another cluster
   }
-  const paths = named ?? [join(env['HOME'] ?? homedir(), '.kube/config')]
+  const paths = named ?? [join(env['HOME'] ?? '/', '.kube/config')]
   const profile = await readKubeconfig(paths, { context, needsUser })
   if (profile === undefined && (named ?? context) !== undefined)
     throw new Error(`the kubeconfig ${paths.join(':')} does not exist`)
