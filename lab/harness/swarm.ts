@@ -123,7 +123,6 @@ export class Swarm implements TierHosts {
   async #startManager(flags: readonly string[] = [], env: Record<string, string> = {}): Promise<void> {
     await this.#startEngine(MANAGER, flags, env)
     // The LAN of the tier is in the default range of overlay networks.
-    const command = [EMPTY_IMAGE, 'sh', '-c', NAMED, this.#nameFile, node, webapp]
     await this.docker(
       `swarm init --advertise-addr=${this.ip(MANAGER)} --default-addr-pool=10.99.0.0/16`,
     )
