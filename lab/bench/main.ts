@@ -67,7 +67,10 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     what: 'one change in pools of 10 to 5,000 servers; 1,000 by commands and by reloads',
     table: planTable,
   },
-  'large-pool': { what: '5,000 endpoints of Kubernetes in one pool: one change, and memory', table: largePoolTable },
+  'large-pool': {
+    what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
+    table: largePoolTable,
+  },
   request: { what: 'processor time of HAProxy for each request', table: requestTable },
   access: { what: 'what the access log costs for each request', table: accessLogTable },
   updates: { what: '10 changes a second: processor time of the balancer', table: updatesTable },

@@ -93,7 +93,10 @@ async function startProxies({ tier, consul, nomad }: Rig): Promise<void> {
     tier.run(make, [condaProgram('traefik'), ...flags.map(flag => `--${flag}`)])
     await eventually(() => fetch(`http://${bindOf(make, 0)}/`), Boolean)
   }
-  await eventually(balancer.status, status => status.balancer?.haproxy.state === 'ready')
+  await eventually(
+    () => balancer.status(),
+    status => status.balancer?.haproxy.state === 'ready',
+  )
 }
 
 /** The servers listen before they are listed. The first one is not measured: it makes Traefik's route. */
