@@ -66,9 +66,9 @@ export function withoutSecrets<T>(value: T, before?: string): T {
   return JSON.parse(hideSecretsInJson(JSON.stringify(value), before)) as T
 }
 
-/** Variables of services, keys of sticky cookies, `on_harm` and `failover.hook` with a token, and settings whose own name says that they are secret. */
+/** Variables of services, keys of sticky cookies, commands that often have a token, and settings whose own name says that they are secret. */
 const SECRET_SETTING = new RegExp(
-  `(?:^|\\.)env(?:ironment)?(?:\\.|$)|\\.key$|^on_harm$|\\.failover\\.hook$|(?:${WORDS})[^.]*$`,
+  `(?:^|\\.)env(?:ironment)?(?:\\.|$)|\\.key$|^on_harm$|\\.failover\\.hook$|\\.from\\.command(?:\\.run)?$|(?:${WORDS})[^.]*$`,
   'i',
 )
 

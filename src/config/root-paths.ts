@@ -119,8 +119,18 @@ function agentPaths(
     ['state_dir', state_dir],
     ['run_dir', run_dir],
     ['acme.ca', acme.ca],
+    ...providerPaths(config.providers),
     ...(balancer === undefined ? [] : haproxyPaths(balancer)),
   ]
+}
+
+/** Root sends a token to a registry. With a link in its place, or another kubeconfig, he would send any file. */
+function providerPaths(providers: CompleteSettings['providers']): RootPath[] {
+  return Object.entries(providers).flatMap(([name, settings]) =>
+    Object.entries<unknown>(settings ?? {})
+      .filter(([key]) => key === 'kubeconfig' || key.endsWith('_file'))
+      .map(([key, path]): RootPath => [`providers.${name}.${key}`, path as string]),
+  )
 }
 
 /** HAProxy reads its files as root. A link in place of an error page would show any file to visitors. */

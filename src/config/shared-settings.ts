@@ -11,6 +11,7 @@ import type { BalancerSettings } from './complete.ts'
 import type { AgentConfig } from './load.ts'
 import { FileSchema, type Settings } from './schema.ts'
 import { isRecord } from './settings.ts'
+import { providers } from './providers.ts'
 
 /**
  * Why a setting is not copied.
@@ -121,14 +122,14 @@ const RULES: Readonly<Record<string, Rule>> = {
   // `hash` takes an expression, which can read files and variables.
   'balancer.pools.*.balance': { ...UNKNOWN, isHarmless: value => !String(value).startsWith('hash') },
   'balancer.pools.*.from.file': FILE,
-  ...copied('balancer.pools.*.from', 'consul nomad'),
-  'balancer.pools.*.from.kubernetes': COPIED,
-  'balancer.pools.*.from.command': { why: 'command' },
-  ...copied('balancer.pools.*', 'from.dns'),
-  'balancer.pools.*.from.swarm': COPIED,
-  // With another prefix, this host would read any keys with its own password, and name them in its warnings.
-  'balancer.pools.*.from.etcd': { why: 'host', isNeeded: true },
-  'balancer.pools.*.from.zookeeper': { why: 'host', isNeeded: true },
+  'balancer.pools.*.from.command': { why: 'command', isNeeded: true },
+  // A list needs the way to its registry, which is in `providers` or in variables of the other host.
+  ...Object.fromEntries(
+    Object.keys(providers).map(name => [
+      `balancer.pools.*.from.${name}`,
+      { why: 'host', isNeeded: true },
+    ]),
+  ),
   'balancer.pools.*.error_page': FILE,
   'balancer.pools.*.server_tls.ca': { ...FILE, isHarmless: oneOf('@system-ca') },
   'balancer.pools.*.scale': { why: 'command' },

@@ -1,5 +1,5 @@
 import { groupBy } from '../base/index.ts'
-import type { Server } from './server.ts'
+import { isListed, type Server } from './server.ts'
 
 /**
  * A guard that acts now. Guards protect a pool: they give a bad server less traffic or none, or
@@ -130,7 +130,9 @@ export class Guards {
 function massDisappearances(servers: readonly Readonly<Server>[]): GuardReport[] {
   return [...groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {
     const hasFailed = (server: Server) =>
-      server.liveness === 'failed' && server.decision.targetState === 'ready'
+      server.liveness === 'failed' &&
+      server.decision.targetState === 'ready' &&
+      !isListed(server.wanted)
     const failed = all.filter(hasFailed).length
     if (failed < 2 || failed * 2 < all.length) return []
     return [{ guard: 'mass disappearance', pool, failed, of: all.length }]

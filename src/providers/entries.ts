@@ -59,7 +59,8 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   if (found.ip === undefined) return `has no address for ${host} (${found.failure ?? 'no answer yet'})`
   const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
   if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of one host`
-  if (ip === undefined || /^fe[89ab].:/.test(ip)) return 'has a link-local address'
+  // The clouds have the secrets of a machine at 169.254.169.254.
+  if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
   const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
   // The last characters tell the replicas apart.
   const given = entry.name

@@ -15,7 +15,7 @@ export class Losses {
   /** The servers that the last list had, and that did not drain. */
   #listed = new Map<string, WantedServer>()
   readonly #kept = new Map<string, { readonly server: WantedServer; sinceMs: number }>()
-  /** The servers that have just gone without a drain, with the time. */
+  /** The servers that have just gone without a drain, or are kept, with the time. The oldest is first. */
   readonly #gone = new Map<string, number>()
 
   /** @param lastServers those of the agent's last list */
@@ -26,29 +26,32 @@ export class Losses {
   /** Takes a list. @returns the servers that must stay, although the list lacks them */
   observe(servers: readonly WantedServer[], nowMs: number): WantedServer[] {
     const addresses = new Set(servers.map(formatAddress))
-    const lost = [...this.#listed].filter(([address]) => !addresses.has(address))
-    const wasEmpty = this.#listed.size === 0
+    const before = this.#listed
     this.#listed = byAddress(servers)
-    for (const [address] of lost) this.#gone.set(address, nowMs)
+    const lost = [...before].filter(([address]) => !addresses.has(address))
     for (const [address, atMs] of this.#gone)
-      if (addresses.has(address) || nowMs - atMs >= TOGETHER_MS) this.#gone.delete(address)
-    const missing = new Set([...this.#gone.keys(), ...this.#kept.keys()])
-    const missingCount = [...missing].filter(address => !addresses.has(address)).length
-    // With as many servers as are missing, half of the pool is there, or new servers have replaced the old ones.
-    if (this.#listed.size >= missingCount) this.#kept.clear()
-    else
-      for (const [address, server] of lost)
-        this.#kept.set(address, { server: { ...server, liveness: 'failed' }, sinceMs: nowMs })
+      if (nowMs - atMs >= TOGETHER_MS && !this.#kept.has(address)) this.#gone.delete(address)
+    for (const [address, server] of lost) {
+      this.#gone.set(address, nowMs)
+      this.#kept.set(address, { server: { ...server, liveness: 'failed' }, sinceMs: nowMs })
+    }
+    // Each new server replaces one that has gone. So the pool never grows here.
+    const newOnes = [...this.#listed.keys()].filter(
+      address => !before.has(address) && !this.#gone.has(address),
+    )
+    for (const address of addresses) this.forget(address)
+    for (const address of [...this.#gone.keys()].slice(0, newOnes.length)) this.forget(address)
+    if (this.#listed.size >= this.#gone.size) this.#kept.clear()
     for (const [address, kept] of this.#kept) {
-      if (wasEmpty) kept.sinceMs = nowMs
-      if (addresses.has(address) || (this.#listed.size > 0 && nowMs - kept.sinceMs >= KEPT_MS))
-        this.#kept.delete(address)
+      if (before.size === 0) kept.sinceMs = nowMs
+      if (this.#listed.size > 0 && nowMs - kept.sinceMs >= KEPT_MS) this.forget(address)
     }
     return [...this.#kept.values()].map(({ server }) => server)
   }
 
   /** Gives up a server that is kept. @returns whether it was kept */
   forget(address: string): boolean {
+    this.#gone.delete(address)
     return this.#kept.delete(address)
   }
 

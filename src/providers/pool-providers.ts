@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { type Deps, formatAddress, Listeners, messageOf, Scope } from '../base/index.ts'
@@ -63,6 +64,9 @@ const SavedServers = z.array(
   }),
 )
 
+/** `origins` has the `originOf` each list that the servers are from. */
+const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
+
 /**
  * Runs the providers that pools name in `from`, and keeps the last list of each, also on disk. So a
  * provider that fails takes no server out of traffic.
@@ -76,6 +80,7 @@ export class PoolProviders implements AsyncDisposable {
   #poolsWithoutRing: ReadonlySet<string> = new Set()
   /** The servers on disk. */
   #saved: readonly WantedServer[] = []
+  #savedOrigins: readonly string[] = []
   #isStopped = false
   #access: RegistryAccess
 
@@ -88,7 +93,9 @@ export class PoolProviders implements AsyncDisposable {
   /** Reads the last lists of the previous agent. Call it before `configure`. Never throws. */
   async load(): Promise<readonly WantedServer[]> {
     try {
-      this.#saved = SavedServers.parse((await this.#deps.file.read()) ?? [])
+      const saved = Saved.optional().parse(await this.#deps.file.read())
+      this.#saved = saved?.servers ?? []
+      this.#savedOrigins = saved?.origins ?? []
     } catch (failure) {
       const reason = failure instanceof z.ZodError ? 'the file is invalid' : messageOf(failure)
       this.#deps.log.warn({ reason }, 'cannot read the last lists of servers; HAProxy keeps its own')
@@ -109,7 +116,11 @@ export class PoolProviders implements AsyncDisposable {
     )
     this.#running = this.#isStopped ? [] : next
     for (const running of this.#running) this.#takeListing(running)
-    if (!this.#isStopped && !isDeepStrictEqual(this.servers(), this.#saved)) this.#save()
+    const isSaved = isDeepStrictEqual(
+      [this.servers(), this.#origins()],
+      [this.#saved, this.#savedOrigins],
+    )
+    if (!this.#isStopped && !isSaved) this.#save()
     const gone = [...before, ...next].filter(running => !this.#running.includes(running))
     await Promise.all(gone.map(({ scope }) => scope[Symbol.asyncDispose]()))
   }
@@ -160,11 +171,12 @@ export class PoolProviders implements AsyncDisposable {
     const lastServers = this.#saved.filter(
       server => server.pool === pool && server.source?.provider === name,
     )
+    const isSameList = this.#savedOrigins.includes(originOf(wish))
     const scope = new Scope()
     const start = starters[name as keyof Starters] as StartProvider<unknown>
     const provider = await start(
       from,
-      { clock, random, log, ...this.#access, pool, port, usesTls, lastServers, distrustOf },
+      { clock, random, log, ...this.#access, pool, port, usesTls, lastServers, isSameList, distrustOf },
       scope,
     )
     const last = { servers: lastServers }
@@ -219,14 +231,31 @@ export class PoolProviders implements AsyncDisposable {
     return warnings
   }
 
-  #save(): void {
-    const servers = this.servers()
-    this.#saved = servers
-    this.#deps.file.write(servers).catch((failure: unknown) => {
-      const reason = messageOf(failure)
-      this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are in force')
+  #origins(): string[] {
+    return this.#running.flatMap(({ wish, hasAnswered }) => {
+      const origin = originOf(wish)
+      return hasAnswered || this.#savedOrigins.includes(origin) ? origin : []
     })
   }
+
+  #save(): void {
+    this.#savedOrigins = this.#origins()
+    const servers = this.servers()
+    this.#saved = servers
+    this.#deps.file
+      .write({ servers: servers, origins: this.#savedOrigins })
+      .catch((failure: unknown) => {
+        const reason = messageOf(failure)
+        this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are in force')
+      })
+  }
+}
+
+/** Tells the lists of a pool apart. It is a hash, because a command may have a token. */
+function originOf({ pool, name, from }: Wish): string {
+  return createHash('sha256')
+    .update(JSON.stringify([pool, name, from]))
+    .digest('base64url')
 }
 
 function wishesIn(

@@ -90,6 +90,8 @@ export interface PoolContext extends Deps, RegistryAccess {
   readonly usesTls: boolean
   /** The provider's last list for this pool, perhaps of an earlier agent. */
   readonly lastServers: readonly WantedServer[]
+  /** False if `from` has changed since then. A new list has not lost the servers of the old one. */
+  readonly isSameList: boolean
   /** Says why root must not obey a file. Undefined: it may. Can take some milliseconds. */
   readonly distrustOf: (path: string) => string | undefined
 }

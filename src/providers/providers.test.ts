@@ -139,4 +139,8 @@ test("the settings need a source of servers, the ring for labels, and a file tha
   expect(() => load({ web: { from: { file: '/srv/app/servers.json' } } }, { services })).toThrow(
     'balancer.pools.web.from.file: user app of service web can change /srv/app.',
   )
+  for (const key of ['kubeconfig', 'token_file'])
+    expect(() => load(pools, { services, providers: { kubernetes: { [key]: '/srv/app/x' } } })).toThrow(
+      `providers.kubernetes.${key}: root uses /srv/app/x`,
+    )
 })

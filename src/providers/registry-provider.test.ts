@@ -81,6 +81,11 @@ test('leases that expire one after the other do not empty the pool', () => {
   expect(kept).toEqual([[], [], [3], [3, 4]])
 })
 
+test('servers that are replaced again and again do not pile up', () => {
+  const losses = new Losses(hosts(1))
+  for (let round = 2; round < 9; round++) expect(losses.observe(hosts(round), round)).toEqual([])
+})
+
 test('a server that has drained does not stay', () => {
   const losses = new Losses(hosts(1, 2))
   expect(

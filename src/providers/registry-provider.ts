@@ -65,7 +65,7 @@ class RegistryProvider implements Provider {
       clock,
       lastServers.map(({ host, ip }) => [host, ip]),
     )
-    this.#losses = new Losses(lastServers)
+    this.#losses = new Losses(context.isSameList ? lastServers : [])
     this.#changes = new Listeners(registry.provider, log)
     this.#review = new TickTimer(clock, () => this.#update())
   }

@@ -134,3 +134,20 @@ test('apply changes the name server, and says so if the new one does not answer'
   await expect(use(dns.address, `${tier.ip(8)}:53`)).rejects.toThrow(/stays in force, with 1 server/)
   expect(await askMany(tier.site)).toEqual(['web-2'])
 })
+
+test('a pool that gets another list keeps no server of the old one', { tags: 'long' }, async () => {
+  await using tier = await Tier.open()
+  const address = (host: number) => `${tier.ip(host)}:${tier.ports.web}`
+  for (const host of [2, 3, 4, 5]) tier.web(`web-${host}`, host)
+  const dns = new NameServer(tier)
+  await dns.start()
+  await dns.setHosts([2, 3, 4, 5].map(host => `${tier.ip(host)} ${host < 5 ? 'blue' : 'green'}.test`))
+  const balancer = tier.balancer({}, { providers: { dns: { address: dns.address } } }, undefined, {
+    pools: { web: { check: PATIENT_CHECK, from: { dns: 'blue.test' } } },
+  })
+  await untilServing(balancer, [2, 3, 4].map(address))
+  await tier.exec('sed', '-i', 's/blue/green/', join(balancer.directory, 'muster.yaml'))
+  expect(await tier.ask(balancer, 'apply')).not.toContain('may have lost its data')
+  expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('has lost it')
+  await untilServing(balancer, [address(5)])
+})

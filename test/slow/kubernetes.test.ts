@@ -73,7 +73,7 @@ describe('in one cluster', () => {
       log: silentLog,
       distrustOf: () => undefined,
     }
-    const pool = { pool: 'web', port: 3000, usesTls: false, lastServers: [] }
+    const pool = { pool: 'web', port: 3000, usesTls: false, lastServers: [], isSameList: true }
     return STARTERS.kubernetes(
       typeof from === 'string' ? { service: from } : from,
       { ...deps, ...pool, settings: {}, env, dockerSocket: '', ...access },

@@ -310,6 +310,7 @@ function contextOf(more: Partial<PoolContext>): PoolContext {
     port: 3000,
     usesTls: false,
     lastServers: [],
+    isSameList: true,
     distrustOf: () => undefined,
     ...more,
   }

@@ -10,7 +10,7 @@ export const NO_ACCESS: RegistryAccess = { settings: {}, env: {}, dockerSocket: 
 /** Returns the context for a provider of pool `web`. */
 export function poolContext(more: Partial<PoolContext> = {}): PoolContext {
   const deps = { clock: systemClock, random: systemRandom, log: silentLog }
-  const pool = { pool: 'web', port: 3000, lastServers: [], usesTls: false }
+  const pool = { pool: 'web', port: 3000, lastServers: [], isSameList: true, usesTls: false }
   return { ...deps, ...NO_ACCESS, ...pool, distrustOf: () => undefined, ...more }
 }
 

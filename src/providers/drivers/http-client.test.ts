@@ -36,6 +36,16 @@ const endless: RequestListener = (_, response) => {
 test.each<[string, RequestListener, RegExp]>([
   ['a page', (_, response) => response.end('<html>\n\x1b[31m'), /answers no JSON, but "<html>/],
   ['other JSON', (_, response) => response.end('[1]'), /answers JSON of another form, at "0"$/],
+  [
+    'a million items',
+    (_, response) => response.end(`[${'0,'.repeat(1e6)}0]`),
+    /more than 50000 items$/,
+  ],
+  [
+    'an upgrade',
+    (_, response) => response.writeHead(101, { connection: 'upgrade', upgrade: 'x' }).end(),
+    /has closed the connection$/,
+  ],
   ['an answer without an end', endless, /answers more than 32 MiB$/],
   ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /answers no HTTP/],
   [

@@ -7,6 +7,8 @@ import { type Connection, type Endpoint, networkProblem, tlsOptionsOf } from './
 
 /** Consul's answer for 5,000 instances has about 10 MiB. */
 const ANSWER_BYTES_MAX = 32 * 2 ** 20
+/** To check a million items would block the agent for many seconds. Swarm also lists tasks that have ended. */
+const ITEMS_MAX = 50_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
 /** The reader of a watch pauses between two lists. With Node's 16 kB, it would get one large event for each pause. */
 const READ_AHEAD_BYTES = 4 * 2 ** 20
@@ -158,6 +160,8 @@ export class HttpClient {
     try {
       const answer = await new Promise<IncomingMessage>((resolve, reject) => {
         sent.on('error', reject).once('response', resolve)
+        // After the status 101, Node only closes the request.
+        sent.once('close', () => reject(Object.assign(new Error('closed'), { code: 'ECONNRESET' })))
       })
       answer.on('error', () => undefined) // the reader gets the error, too
       const { statusCode = 0 } = answer
@@ -225,10 +229,20 @@ function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   } catch {
     throw new GarbageError(`${endpoint} answers no JSON, but ${quoteLine(text.slice(0, 200))}`)
   }
+  if (itemsIn(json) > ITEMS_MAX)
+    throw new GarbageError(`${endpoint} answers more than ${ITEMS_MAX} items`)
   const parsed = schema.safeParse(json)
   if (parsed.success) return parsed.data
   const place = quoteLine(parsed.error.issues[0]?.path.join('.'))
   throw new GarbageError(`${endpoint} answers JSON of another form${place ? `, at ${place}` : ''}`)
+}
+
+/** Returns the length of the longest list in the first levels. */
+function itemsIn(json: unknown, levels = 3): number {
+  if (Array.isArray(json)) return json.length
+  if (typeof json !== 'object' || json === null || levels === 0) return 0
+  const values = Object.values(json)
+  return values.reduce<number>((max, value) => Math.max(max, itemsIn(value, levels - 1)), values.length)
 }
 
 /** Kubernetes, Docker and etcd put their words into JSON. */

@@ -8,12 +8,12 @@ import {
   readToken,
   toEndpoint,
 } from '../drivers/connection.ts'
-import type { RegistryAccess } from '../provider.ts'
+import type { PoolContext, RegistryAccess } from '../provider.ts'
 import { type Profile, readKubeconfig } from './kubeconfig.ts'
 
 const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount'
 
-type Access = Pick<RegistryAccess, 'settings' | 'env'>
+type Access = Pick<RegistryAccess, 'settings' | 'env'> & Partial<Pick<PoolContext, 'distrustOf'>>
 
 /** Reads all files again, because tokens and certificates rotate. @throws an error for the operator */
 export async function connectToKubernetes(
@@ -45,7 +45,7 @@ export async function connectToKubernetes(
   }
 }
 
-async function readProfile({ settings, env }: Access): Promise<Profile | undefined> {
+async function readProfile({ settings, env, distrustOf }: Access): Promise<Profile | undefined> {
   const { kubeconfig, context, address, token_file, cert_file } = settings.kubernetes ?? {}
   const needsUser = token_file === undefined && cert_file === undefined
   const named = kubeconfig === undefined ? env['KUBECONFIG']?.split(':').filter(Boolean) : [kubeconfig]
@@ -54,6 +54,9 @@ async function readProfile({ settings, env }: Access): Promise<Profile | undefin
     if (address !== undefined) return undefined // the file in the home may be for another cluster
   }
   const paths = named ?? [join(env['HOME'] ?? '/', '.kube/config')]
+  // A kubeconfig can make root send any file to any server.
+  const distrust = paths.map(path => distrustOf?.(path)).find(Boolean)
+  if (distrust !== undefined) throw new Error(distrust)
   const profile = await readKubeconfig(paths, { context, needsUser })
   if (profile === undefined && (named ?? context) !== undefined)
     throw new Error(`the kubeconfig ${paths.join(':')} does not exist`)

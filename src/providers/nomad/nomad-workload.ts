@@ -77,6 +77,8 @@ export class NomadWorkload implements Workload {
   readonly #clock: Clock
   /** The jobs that had the service last. They stay while it has no instance. */
   #jobs: readonly string[] = []
+  /** The group had the count 0 when it was read last. */
+  #isAsleep = false
   #nextSearchMs = Number.NEGATIVE_INFINITY
 
   constructor(api: NomadApi, wish: WorkloadWish, clock: Clock) {
@@ -87,7 +89,9 @@ export class NomadWorkload implements Workload {
 
   /** Takes the job of each instance in a new list. */
   noteJobs(jobs: readonly string[]): void {
-    if (jobs.length > 0) this.#jobs = [...new Set(jobs)].sort()
+    // A job at count 0 has no instance. Another job that takes the name must not be scaled in its place.
+    const asleep = this.#isAsleep ? this.#jobs : []
+    if (jobs.length > 0) this.#jobs = [...new Set([...asleep, ...jobs])].sort()
   }
 
   async observe(signal: AbortSignal): Promise<WorkloadState> {
@@ -147,13 +151,16 @@ export class NomadWorkload implements Workload {
       throw new Error(
         `the jobs ${namesOf(ids)} all have the service ${service}; name one in ${keys.job}`,
       )
+    this.#isAsleep = false // a job that is deleted or stopped gives way
     const job = await read(id)
     if (job.Stop) throw new Error(`Nomad's job ${quoteLine(id)} is stopped`)
     if (job.Type !== 'service')
       throw new Error(
         `Nomad's job ${quoteLine(id)} has the type ${quoteLine(job.Type)}; only "service" can be scaled`,
       )
-    return { job, group: this.#groupIn(job) }
+    const group = this.#groupIn(job)
+    this.#isAsleep = group.Count === 0
+    return { job, group }
   }
 
   #groupIn({ ID, TaskGroups }: Job): Group {

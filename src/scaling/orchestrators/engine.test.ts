@@ -46,3 +46,14 @@ test.each([
     expect(world.state.replicas).toBe(5)
   },
 )
+
+test('changes by hand between calls that hold are no fight', async () => {
+  const { world, engine } = engineWith()
+  for (let round = 0; round < 4; round++) {
+    await engine.scaleTo(5, signal)
+    await engine.scaleTo(4, signal)
+    world.state = { ...world.state, replicas: 9 }
+  }
+  await engine.scaleTo(50, signal)
+  expect(world.state.replicas).toBe(50)
+})

@@ -27,7 +27,7 @@ export class EngineOrchestrator implements Orchestrator {
   #lookAtMs = 0
   /** Rises when a call ends. A look that has begun before may have the old number. */
   #calls = 0
-  #lastSet: { readonly replicas: number; readonly atMs: number } | undefined
+  #lastSet: { readonly replicas: number; readonly atMs: number; readonly wasRaise: boolean } | undefined
   #reverts = 0
   #truceUntilMs = 0
 
@@ -62,13 +62,13 @@ export class EngineOrchestrator implements Orchestrator {
     const state = await this.workload.observe(signal)
     this.#take(state)
     if (this.isHeld) return
-    try {
-      if (state.replicas !== replicas) await this.workload.scaleTo(replicas, signal)
-    } finally {
-      this.#calls++
-    }
-    this.#state = { ...state, replicas }
-    this.#lastSet = { replicas, atMs: this.#clock.nowMs() }
+    if (this.#lastSet !== undefined) this.#reverts = 0 // the last call has held
+    if (state.replicas !== replicas) await this.workload.scaleTo(replicas, signal)
+    // Nomad refuses a number if a deployment has just begun.
+    this.#state = await this.workload.observe(signal).catch(() => ({ ...state, replicas }))
+    this.#calls++
+    if (this.#state.replicas !== replicas) return
+    this.#lastSet = { replicas, atMs: this.#clock.nowMs(), wasRaise: replicas > state.replicas }
   }
 
   /** Another balancer makes the calls now. Its changes undo nothing. */
@@ -111,6 +111,7 @@ export class EngineOrchestrator implements Orchestrator {
     const nowMs = this.#clock.nowMs()
     if (nowMs - this.#lastSet.atMs > REVERT_MS || state.deployment !== undefined) this.#reverts = 0
     else if (state.replicas === this.#lastSet.replicas) return
+    else if (state.replicas > this.#lastSet.replicas && this.#lastSet.wasRaise) this.#reverts = 0
     else if (++this.#reverts >= REVERTS_MAX) this.#truceUntilMs = nowMs + TRUCE_MS
     this.#lastSet = undefined
   }

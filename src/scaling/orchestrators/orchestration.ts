@@ -222,7 +222,7 @@ export class Orchestration {
     const problem = await orchestrator.scaleTo(replicas, abort.signal).then(() => undefined, messageOf)
     limit.cancel()
     calls.ended(replicas, problem, clock.nowMs())
-    if (problem === undefined && engine?.isHeld === true) return // nothing was set
+    if (problem === undefined && engine?.isHeld === true && engine.state?.replicas !== replicas) return // nothing was set
     journal.append({
       kind: 'command',
       actor,
