@@ -2,12 +2,14 @@
 // @module-tag system
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
-import type { IncomingMessage, ServerResponse } from 'node:http'
+import { readFileSync, writeFileSync } from 'node:fs'
+import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http'
+import { createServer } from 'node:https'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
-import { endAll, endings, freshPort, get } from '../../test/support/drivers/haproxy-rig.ts'
+import { endAll, endings, freshPort, get, web } from '../../test/support/drivers/haproxy-rig.ts'
 import {
+  certificateIn,
   curl,
   serversWith,
   siteWith,
@@ -159,3 +161,38 @@ test('open GETs are answered after their only server is killed and started again
   await startServer('response.end()')
   expect((await Promise.all(answers)).filter(({ status }) => status !== 200)).toEqual([])
 })
+
+test.each([
+  ['GET', 'http'],
+  ['POST', 'http'],
+  ['POST', 'https'],
+])(
+  'a %s by %s reaches the only living server, although five idle ones have just died',
+  async (method, scheme) => {
+    const pem = readFileSync(certificateIn(temporaryDirectory()))
+    const open: ServerResponse[] = []
+    const onRequest: RequestListener = ({ url }, response) =>
+      void (url === '/slow' ? open.push(response) : response.end())
+    const start = async (host: number) => {
+      const { server, http } = await web(`127.0.21.${host}`, freshPort(), onRequest)
+      if (scheme === 'http') return { server, http }
+      const [https, port] = [createServer({ key: pem, cert: pem }, onRequest), freshPort()]
+      endings.push(async () => https.close().closeAllConnections())
+      await once(https.listen(port, server.ip), 'listening')
+      return { server: { ...server, port }, http: https }
+    }
+    const busy = await start(2)
+    const site = await siteWith([busy.server], {
+      pools: { web: scheme === 'http' ? {} : { server_tls: { verify: 'none' } } },
+    })
+    // With an open request, `leastconn` prefers each dead server.
+    const slow = curl(...STATUS, '--request', method, `${site.http}/slow`)
+    await until(() => open.length === 1)
+    const idle = await Promise.all([3, 4, 5, 6, 7].map(start))
+    await site.setServers([busy, ...idle].map(({ server }) => server))
+    for (const { http } of idle) http.close()
+    expect(await curl(...STATUS, '--request', method, `${site.http}/`)).toBe('200 ')
+    open[0]?.end()
+    await slow
+  },
+)

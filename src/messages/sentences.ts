@@ -188,7 +188,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'list-unknown': ({ pool, list, problem, forMs, kept }) =>
     say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays in force, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
   'list-shrunk': ({ pool, list, listed, kept, why }) =>
-    say`${list} has ${listed === 0 ? 'no server' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. It may have lost its data, so the pool keeps ${count(kept, 'former server')} while the checks pass${listed === 0 ? '' : ', for a minute'}`}`,
+    say`${list} has ${listed === 0 ? 'no server' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. It may have lost its data, so the pool keeps ${count(kept, 'former server')} while the checks pass${listed === 0 ? '' : ', for a minute'}. If they are meant to go, stop them, or use muster drain`}`,
   'list-refused': ({ pool, list, entries }) =>
     say`pool ${pool} uses ${list} without some of its entries: ${entries}`,
   'list-ignored': ({ pool, list, entries }) =>

@@ -42,18 +42,15 @@ export interface WorkerUser {
   readonly gid: number
 }
 
-/** Attempts after a failed connection. The server has seen nothing of the request. */
-const CONNECT_RETRIES = 3
 /**
- * Additional attempts in pools with a door, the socket where requests wait while no server is up.
- * When the last server dies, several connections can fail before HAProxy marks it as down.
+ * Attempts after a failed connection. The server has seen nothing of the request. HAProxy takes a server out after
+ * three failures, and `leastconn` prefers the dead. So this is enough for ten servers that die together.
  */
-const DOOR_RETRIES = 5
+const CONNECT_RETRIES = 30
 
 /** Returns HAProxy's `retries`. `muster_watch` limits how many of them a server can execute. */
-export function retriesOf({ retries, hold, mode }: PoolSettings): number {
-  if (mode === 'tcp') return CONNECT_RETRIES
-  return CONNECT_RETRIES + retries.attempts + (hold.time === 0 ? 0 : DOOR_RETRIES)
+export function retriesOf({ retries, mode }: PoolSettings): number {
+  return CONNECT_RETRIES + (mode === 'tcp' ? 0 : retries.attempts)
 }
 
 /** Returns the values of `retry-on` for a backend whose requests may be repeated this often. */

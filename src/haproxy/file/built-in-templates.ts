@@ -283,6 +283,9 @@ const DOOR_SERVER = `
  *
  * `option http-server-close` would send `Connection: close`. A server that refuses an upload would then
  * reset the connection, and its answer would be lost.
+ *
+ * `observe` has no effect on a server with `track`, so `muster_attempt` does its work. The name of a connection is the
+ * only expression that HAProxy reads for each attempt. It gives no value, so TLS sends no name.
  */
 const UNSAFE = `
     retry-on {{retryOnUnsafe}}
@@ -291,10 +294,15 @@ const UNSAFE = `
 {{/each}}
 {{#if serverTls}}
     http-reuse aggressive
-    default-server pool-purge-delay 1s
+    default-server pool-purge-delay 1s sni lua.muster_attempt
 {{else}}
     http-reuse always
     default-server pool-max-conn 0
+.if version_atleast(3.2)
+    default-server pool-conn-name lua.muster_attempt
+.else
+    default-server sni lua.muster_attempt
+.endif
 {{/if}}
 {{#if stickOn}}
     stick on {{stickOn}} table {{name}}

@@ -37,13 +37,14 @@ export function isLuaNoise(line: string): boolean {
 }
 
 /**
- * Two actions for HAProxy, for what its own rules cannot do (docs/decisions/0022). An ordinary GET
- * runs neither of them.
+ * Two actions and a fetch for HAProxy, for what its own rules cannot do (docs/decisions/0022). An ordinary GET
+ * runs none of them.
  */
 export const LUA_SCRIPT = `-- Written by Muster. Changes made here are lost.
 
 local SUSPECT_MS = 600000
 local SUSPECTS_MAX = 1000
+local FAILURES_MAX = 3 -- as \`error-limit\`
 
 -- Requests that have lost their last attempt, too. They may crash servers, so they are not repeated.
 -- Maps the hash of host, path and query to the time when that ends.
@@ -120,6 +121,19 @@ local function wait(txn, wait_ms)
   while txn.f:be_conn_free() >= ${ONLY_DOOR_CONNECTIONS} and now_ms() < until_ms do core.msleep(50) end
 end
 
+-- Runs before each attempt of a request in \`POOL.unsafe\`, and gives no value. \`leastconn\` prefers dead servers, so
+-- the request would go to and fro between two of them. So it marks them down, until their next good check.
+local function attempt(txn)
+  local last, failures = txn:get_var('txn.muster_server'), txn:get_var('txn.muster_failures') or 0
+  txn:set_var('txn.muster_server', txn.f:srv_name())
+  if last == nil or last == 'door' then return end
+  txn:set_var('txn.muster_failures', failures + 1)
+  if failures + 1 < FAILURES_MAX + (txn:get_var('txn.muster_sent') or 0) then return end
+  local pool = core.backends[txn.f:be_name():match('^[^.]+')]
+  local server = pool and pool.servers[last]
+  if server then server:check_force_down() end
+end
+
 -- If an action returns nothing, HAProxy takes the last result again, which may be \`act.YIELD\`.
 local function register(name, place, action)
   core.register_action(name, { place }, function(txn, value)
@@ -129,4 +143,5 @@ end
 
 register('muster_watch', 'tcp-res', watch)
 register('muster_wait', 'http-req', wait)
+core.register_fetches('muster_attempt', attempt)
 `

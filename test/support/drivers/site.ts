@@ -61,7 +61,8 @@ export function temporaryDirectory(): string {
   return directory
 }
 
-function certificateIn(directory: string): string {
+/** Makes a file with a key and a certificate. @returns its path */
+export function certificateIn(directory: string): string {
   const key = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', '-']
   const args = ['req', '-x509', ...key, '-days', '1', '-subj', '/CN=site.test']
   const path = join(directory, 'site.pem')

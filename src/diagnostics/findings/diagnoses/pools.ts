@@ -96,7 +96,8 @@ function onOtherBalancer({ pool, facts }: Case): string {
 
 function serverProblem({ worstServer, hasMembers, pool, warning }: Case): string {
   if (worstServer !== undefined) return say`: ${worstServer.sentence}`
-  if (warning?.code === 'list-unknown') return say`: ${toSentence(warning)}`
+  if (warning?.code === 'list-unknown' || warning?.code === 'list-shrunk')
+    return say`: ${toSentence(warning)}`
   return hasMembers === false && pool?.servers === 0 ? ': no member announces it' : ''
 }
 
