@@ -28,6 +28,8 @@ const BETWEEN_HOSTS_MS = 1_900
 /** A server without a request until then has been missed. */
 const NEW_HOSTS_MS_MAX = 60_000
 const POLL_MS = 2
+/** A proxy that has missed a change keeps a dead server. Its failures count until then. */
+const SETTLE_MS_MAX = 30_000
 const SHUTDOWN_DELAY_MS = 5_000
 const REQUESTS_PER_SECOND = 20
 
@@ -171,11 +173,15 @@ async function failuresInUpdate({ tier, nomad }: Rig): Promise<[string, Figures]
     for (const provider of REGISTRIES)
       await nomad.run({ ...job, name: provider, provider, tags: tagsFor(provider, 'web') })
     for (const name of REGISTRIES) await nomad.untilDeployed(name)
-    for (const site of sites)
-      await eventually(
+    const endMs = performance.now() + SETTLE_MS_MAX
+    for (const site of sites) {
+      const names = await eventually(
         () => askMany(site),
-        names => names.join() === version,
+        names => names.join() === version || performance.now() > endMs,
       )
+      if (names.join() !== version)
+        console.error(`${site} still answers ${names.join(', ')} after ${version}`)
+    }
   }
   await deploy('v1')
   const loads = new Map(
