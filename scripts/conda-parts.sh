@@ -1,12 +1,12 @@
 #!/bin/sh
 # sh scripts/conda-parts.sh
 #
-# Brings the registries and engines that Debian does not have from conda-forge, into node_modules/.cache/conda (1 GB).
+# Brings the registries, engines and log servers that Debian does not have from conda-forge, into node_modules/.cache/conda (2 GB).
 # The slow suite and the benchmark use them. Without micromamba it says what to do, and is no failure.
 set -eu
 cd "$(dirname "$0")/.."
 
-parts='consul=1.7.3 nomad=1.11.3 kubernetes-server=1.34.3 kubernetes-client=1.34.3 traefik=3.7.1'
+parts='consul=1.7.3 nomad=1.11.3 kubernetes-server=1.34.3 kubernetes-client=1.34.3 traefik=3.7.1 opensearch=3.5.0 otel-tui=0.7.1'
 prefix=$PWD/node_modules/.cache/conda
 
 [ "$(cat "$prefix/parts" 2>/dev/null)" != "$parts" ] || exit 0

@@ -359,6 +359,7 @@ export interface MusterConfig {
   readonly services?: object
   readonly services_dir?: string
   readonly docker?: object
+  readonly log?: object
   readonly providers?: object
   readonly acme?: object
   readonly api?: object

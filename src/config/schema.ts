@@ -15,6 +15,7 @@ import {
   text,
 } from '../base/schema.ts'
 import { balancer } from '../haproxy/config/schema.ts'
+import { ship } from '../logs/schema.ts'
 import { hostPortOf, replicaNumber } from '../supervisor/index.ts'
 import { service, type ServiceSettings } from '../supervisor/schema.ts'
 import { cluster } from './cluster.ts'
@@ -183,6 +184,9 @@ export const FileSchema = z.strictObject({
       .pipe(z.enum(FACILITIES, 'takes a facility such as DAEMON or LOCAL0 to LOCAL7'))
       .prefault('LOCAL0')
       .describe('The syslog facility.'),
+    ship: ship.describe(
+      'Sends all logs of this host to one or several central places ([logs.md](logs.md)).',
+    ),
   }).describe('The log, on standard error.'),
   event_handlers: listOf('takes a script', line.min(1))
     .prefault([])

@@ -68,7 +68,7 @@ class Deadline implements Disposable {
     else stop.addEventListener('abort', this.#onStop)
   }
 
-  async limit(write: (signal: AbortSignal) => Promise<void>): Promise<void> {
+  async limit(write: (signal: AbortSignal) => Promise<unknown>): Promise<void> {
     this.#write = new AbortController()
     const timer = this.#clock.after(WRITE_MS_MAX, () => this.#abortWrite())
     await write(this.#write.signal).finally(() => timer.cancel())

@@ -5,6 +5,11 @@
  * only loop that follows a log into a `LogSink`. It loses no line while the log still has it, and a service
  * never waits for a sink. A new sink is one file in `drivers/sinks/`.
  */
+import type { Sinks } from './sinks.ts'
+
+/** The sinks that `log.ship` can name. Each is loaded only if it is used. */
+export const SINKS: Sinks = {}
+
 export { copyLog } from './copy-log.ts'
 export { LogTail } from './drivers/log-tail.ts'
 export {
@@ -20,4 +25,5 @@ export { readPosition, savePosition } from './drivers/position-file.ts'
 export { fileSink } from './drivers/sinks/file.ts'
 export { syslogSink } from './drivers/sinks/syslog.ts'
 export { MemoryLog } from './memory-log.ts'
+export type { LogRecord, RequestFields, SinkStatus } from './record.ts'
 export type { LogSink, LogSource } from './sink.ts'

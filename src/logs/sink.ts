@@ -11,15 +11,25 @@ export interface LogLine {
  * A place that gets copies of log lines. A sink only sends: `copyLog` remembers the position, sets
  * the time limit and tries again. So a new sink is one file in `drivers/sinks/`.
  */
-export interface LogSink {
+export interface LogSink<Line extends LogLine = LogLine> {
   /** The target, as the settings name it: `syslog`, or a path. */
   readonly name: string
   /**
    * Resolves when the target has all lines.
    * @param signal aborted when the time is up. Its reason says so
-   * @throws if the target may lack a line. All lines then come again, so some can arrive twice
+   * @returns the lines that the target will never take. They do not come again
+   * @throws if the target may lack a line. All lines then come again, so some can arrive twice. The message is a part
+   * of a sentence, with the target's own words
    */
-  write(lines: readonly LogLine[], signal: AbortSignal): Promise<void>
+  write(lines: readonly Line[], signal: AbortSignal): Promise<Rejected | void>
+  /** Closes its connection. No `write` follows. */
+  close?(): void
+}
+
+export interface Rejected {
+  readonly count: number
+  /** The target's words about one of them. */
+  readonly reason: string
 }
 
 /** A log that is read page by page. */
