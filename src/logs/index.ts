@@ -8,7 +8,9 @@
 import type { Sinks } from './sinks.ts'
 
 /** The sinks that `log.ship` can name. Each is loaded only if it is used. */
-export const SINKS: Sinks = {}
+export const SINKS: Sinks = {
+  file: async () => (await import('./drivers/sinks/json-file.ts')).jsonFileSink,
+}
 
 export { copyLog } from './copy-log.ts'
 export { LogTail } from './drivers/log-tail.ts'

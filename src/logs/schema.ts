@@ -39,6 +39,11 @@ function sink<T extends z.ZodRawShape>(more: T) {
 
 const fileSettings = settings({
   path: path.describe('The file.'),
+  max_bytes: z
+    .int('takes a number of bytes')
+    .min(2 ** 20)
+    .default(128 * 2 ** 20)
+    .describe('At this size, the file is renamed to `PATH.old`, and replaces the one before it.'),
 })
 
 export const ship = section({

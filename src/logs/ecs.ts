@@ -1,0 +1,42 @@
+import type { LogRecord, RequestFields } from './record.ts'
+
+/** The names of syslog's severities, by their number. */
+const LEVELS = ['emergency', 'alert', 'critical', 'error', 'warning', 'notice', 'info', 'debug']
+
+/**
+ * Returns a record with the fields of the Elastic Common Schema, for `JSON.stringify`. The set of fields is
+ * fixed. A service's JSON line stays text in `message`, because its fields would collide with those of others.
+ */
+export function toEcs(record: LogRecord) {
+  const { request, event, instance, severity, lostBytes } = record
+  return {
+    '@timestamp': new Date(record.atMs).toISOString(),
+    message: record.text,
+    host: { name: record.host },
+    service: { name: record.service, node: instance === undefined ? undefined : { name: instance } },
+    log: { offset: record.offset, level: severity === undefined ? undefined : LEVELS[severity] },
+    event: {
+      id: record.id,
+      dataset: `muster.${record.dataset}`,
+      duration: request && Math.round(request.ms * 1e6), // nanoseconds
+      action: event?.kind,
+      sequence: event && record.offset,
+      original: event?.json,
+    },
+    ...(request && requestFields(request)),
+    ...(lostBytes !== undefined && { muster: { lost_bytes: lostBytes } }),
+  }
+}
+
+function requestFields(request: RequestFields) {
+  const { id, method, status, pool, server, address, ending } = request
+  return {
+    client: { ip: request.client },
+    http: {
+      request: { id, method },
+      response: status === undefined ? undefined : { status_code: status },
+    },
+    url: { domain: request.host, path: request.path },
+    muster: { pool, server, address, ending },
+  }
+}
