@@ -1,3 +1,5 @@
+const QUOTE_LENGTH_MAX = 160
+
 /**
  * Formats a duration in the largest unit that fits, rounded down: `42 s`, `3 m`, `2 h`, `9 d`.
  */
@@ -11,4 +13,20 @@ export function formatAge(ms: number): string {
 /** Formats a number with its noun: `1 session`, `2 sessions`. */
 export function formatCount(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`
+}
+
+/** Quotes a text of another program, shortened to one line. @returns undefined for an empty text */
+export function quoteLine(text: string | undefined): string | undefined {
+  const line = typeof text === 'string' ? toOneLine(text) : ''
+  return line === '' ? undefined : JSON.stringify(shorten(line, QUOTE_LENGTH_MAX))
+}
+
+/** Replaces each run of white space by one space. */
+export function toOneLine(text: string): string {
+  return text.replace(/\s+/g, ' ').trim()
+}
+
+/** Cuts a text, and marks the cut. */
+export function shorten(text: string, lengthMax: number): string {
+  return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text
 }

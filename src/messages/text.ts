@@ -2,7 +2,9 @@
  * Puts values into sentences. A value can come from another agent or program, so it can be missing,
  * or have another type than the compiler knows. No function here throws because of that.
  */
-import { formatAge, formatCount } from '../base/index.ts'
+import { formatAge, formatCount, shorten } from '../base/index.ts'
+
+export { quoteLine, toOneLine } from '../base/index.ts'
 
 /** A value in a sentence. A list becomes `a, b and c`. */
 export type Field = string | number | readonly (string | number)[] | undefined
@@ -15,7 +17,6 @@ const ALERT_SUMMARY = /: (Fatal errors|Error\(s\)) found in configuration/
 /** These characters control a terminal, begin a new line, or turn the direction of the text. */
 const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
 const NAMES_MAX = 5
-const QUOTE_LENGTH_MAX = 160
 const LINE_LENGTH_MAX = 300
 const FIELD_LENGTH_MAX = 2_000
 const SENTENCE_LENGTH_MAX = 4_000
@@ -56,23 +57,12 @@ export function share(part: number | undefined): Field {
   return part === 0.25 ? 'a quarter' : part
 }
 
-/** Quotes a text of another program, shortened to one line. @returns undefined for an empty text */
-export function quoteLine(text: string | undefined): string | undefined {
-  const line = typeof text === 'string' ? toOneLine(text) : ''
-  return line === '' ? undefined : JSON.stringify(shorten(line, QUOTE_LENGTH_MAX))
-}
-
 /** Makes `a, b and c` from three names, and `a, b, c, d and 7 more` from a long list. */
 export function joinNames(names: readonly string[]): string {
   if (names.length <= 1) return names[0] ?? ''
   const first = names.slice(0, Math.min(names.length, NAMES_MAX) - 1)
   const last = names.length > NAMES_MAX ? `${names.length - first.length} more` : names.at(-1)
   return `${first.join(', ')} and ${last}`
-}
-
-/** Replaces each run of white space by one space. */
-export function toOneLine(text: string): string {
-  return text.replace(/\s+/g, ' ').trim()
 }
 
 function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[]): string {
@@ -104,10 +94,6 @@ function mainLine(text: string): string {
   const line = alert?.replace(/^.*?\[ALERT\]\s*\(\d+\)\s*:\s*/, '').trim() ?? lines[0] ?? ''
   const half = LINE_LENGTH_MAX / 2
   return line.length > LINE_LENGTH_MAX ? `${line.slice(0, half)} … ${line.slice(-half)}` : line
-}
-
-function shorten(text: string, lengthMax: number): string {
-  return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text
 }
 
 function isNumber(value: unknown): value is number {

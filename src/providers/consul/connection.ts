@@ -1,5 +1,5 @@
 /** Finds the way to Consul in `providers.consul`, and in the variables of Consul's own command. */
-import { asksForTls, type Connection, readFlag, readToken, toEndpoint } from '../drivers/connection.ts'
+import { asksForTls, type Connection, readFlag, readToken, toEndpoint } from '../../outbound/index.ts'
 import { basicAuthHeader, readToolTls } from '../drivers/hashicorp.ts'
 import type { RegistryAccess } from '../provider.ts'
 

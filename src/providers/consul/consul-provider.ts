@@ -1,7 +1,7 @@
 /** The provider `consul`: the instances of one service in Consul's catalog, with their health. */
+import { HttpClient, StatusError } from '../../outbound/index.ts'
 import type { From } from '../../pool/schema.ts'
 import { AnyList, blockingQuery, type ListAnswer } from '../drivers/blocking-query.ts'
-import { HttpClient, StatusError } from '../drivers/http-client.ts'
 import { asDraining, hasTags, readInstances, stepsTo, without } from '../instances.ts'
 import { NomadApi } from '../nomad/nomad-api.ts'
 import { NomadWorkload } from '../nomad/nomad-workload.ts'

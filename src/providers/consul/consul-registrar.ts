@@ -4,8 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import type { Endpoint } from '../drivers/connection.ts'
-import { HttpClient, StatusError } from '../drivers/http-client.ts'
+import { type Endpoint, HttpClient, StatusError } from '../../outbound/index.ts'
 import {
   type CreateRegistrar,
   isIdOf,

@@ -1,7 +1,7 @@
 /** Follows a list in Consul or Nomad. Both hold a request until the list is newer than the index in it. */
 import type { IncomingHttpHeaders } from 'node:http'
 import * as z from 'zod'
-import type { HttpClient, HttpRequest } from './http-client.ts'
+import type { HttpClient, HttpRequest } from '../../outbound/index.ts'
 
 /** An index of lost data holds a request for the whole time. So this is the longest time with an old list. */
 const WAIT = '30s'

@@ -2,7 +2,7 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { messageOf } from '../../base/index.ts'
-import { readSmallFile, readTls, type Tls } from './connection.ts'
+import { readSmallFile, readTls, type Tls } from '../../outbound/index.ts'
 
 const CA_FILES_MAX = 1_000
 

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Clock } from '../../base/index.ts'
 import { quoteLine } from '../../messages/index.ts'
-import { HttpClient, StatusError } from '../drivers/http-client.ts'
+import { HttpClient, StatusError } from '../../outbound/index.ts'
 import { ENTRIES_MAX } from '../entries.ts'
 import type { RegistryAccess } from '../provider.ts'
 import { connectionTo, loginTo } from './connection.ts'

@@ -1,7 +1,7 @@
 /** Requests to the API server, in one namespace. An error names the right that is missing. */
 import * as z from 'zod'
 import { type Clock, messageOf } from '../../base/index.ts'
-import { HttpClient, type HttpRequest, StatusError } from '../drivers/http-client.ts'
+import { HttpClient, type HttpRequest, StatusError } from '../../outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 import { connectToKubernetes } from './connection.ts'
 

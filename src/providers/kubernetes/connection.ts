@@ -1,13 +1,7 @@
 /** Finds the API server, and who the agent is there: settings, then `KUBECONFIG`, the pod's service account, `~/.kube/config`. */
 import { isIPv6 } from 'node:net'
 import { join } from 'node:path'
-import {
-  type Connection,
-  readSmallFile,
-  readTls,
-  readToken,
-  toEndpoint,
-} from '../drivers/connection.ts'
+import { type Connection, readSmallFile, readTls, readToken, toEndpoint } from '../../outbound/index.ts'
 import type { PoolContext, RegistryAccess } from '../provider.ts'
 import { type Profile, readKubeconfig } from './kubeconfig.ts'
 

@@ -4,7 +4,7 @@ import { parse } from 'yaml'
 import * as z from 'zod'
 import { hasCode } from '../../base/index.ts'
 import { quoteLine } from '../../messages/index.ts'
-import { readSmallFile, readToken, type Tls } from '../drivers/connection.ts'
+import { readSmallFile, readToken, type Tls } from '../../outbound/index.ts'
 
 /** A cluster, and who the agent is there. */
 export interface Profile {

@@ -1,6 +1,6 @@
 import type * as z from 'zod'
+import { HttpClient, type HttpRequest, StatusError } from '../../outbound/index.ts'
 import { blockingQuery, type ListAnswer } from '../drivers/blocking-query.ts'
-import { HttpClient, type HttpRequest, StatusError } from '../drivers/http-client.ts'
 import type { PoolContext } from '../provider.ts'
 import { connectToNomad } from './connection.ts'
 

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { Clock } from '../../base/index.ts'
 import { joinNames, quoteLine } from '../../messages/index.ts'
-import { StatusError } from '../drivers/http-client.ts'
+import { StatusError } from '../../outbound/index.ts'
 import { hasTags } from '../instances.ts'
 import type { Workload, WorkloadState } from '../registry.ts'
 import { jobPath, type NomadApi } from './nomad-api.ts'

@@ -9,7 +9,7 @@ import {
   readTls,
   type Tls,
   toEndpoint,
-} from '../drivers/connection.ts'
+} from '../../outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 
 const PLAIN_PORT = 2375

@@ -1,7 +1,7 @@
 /** The calls to Swarm's managers. */
 import * as z from 'zod'
 import { type Clock, groupBy, sleep, withTimeout } from '../../base/index.ts'
-import { HttpClient, type HttpRequest, StatusError } from '../drivers/http-client.ts'
+import { HttpClient, type HttpRequest, StatusError } from '../../outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 import { Node, Service } from './answers.ts'
 import { connectToSwarm, versionPrefix } from './connection.ts'

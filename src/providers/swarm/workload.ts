@@ -1,5 +1,5 @@
 /** Reads and sets the replicas of a service. */
-import { StatusError } from '../drivers/http-client.ts'
+import { StatusError } from '../../outbound/index.ts'
 import type { Workload, WorkloadState } from '../registry.ts'
 import type { Service } from './answers.ts'
 import type { Manager } from './manager.ts'

@@ -7,7 +7,7 @@ import {
   readTls,
   type Tls,
   toEndpoint,
-} from '../drivers/connection.ts'
+} from '../../outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 2181

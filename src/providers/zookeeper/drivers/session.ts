@@ -1,7 +1,7 @@
 /** One session with one server of ZooKeeper. It is never resumed: after a failure, its owner opens a new one and reads all again. */
 import { connect, type Socket } from 'node:net'
 import { type Clock, deferred, formatAge, messageOf, type Timer } from '../../../base/index.ts'
-import { type Endpoint, networkProblem, type Tls, tlsOptionsOf } from '../../drivers/connection.ts'
+import { type Endpoint, networkProblem, type Tls, tlsOptionsOf } from '../../../outbound/index.ts'
 import { encodeFrame, type Field, Frames, type Reader, WireError } from '../codec.ts'
 
 const HANDSHAKE_MS_MAX = 5_000

@@ -1,11 +1,10 @@
-/** Turns settings and a tool's variables into a way to reach a registry. */
+/** Turns settings and a tool's variables into a way to reach a server. */
 import { isIP } from 'node:net'
-import { hasCode, messageOf, parseHostPort, readRegularFile } from '../../base/index.ts'
-import { quoteLine } from '../../messages/index.ts'
+import { hasCode, messageOf, parseHostPort, quoteLine, readRegularFile } from '../../base/index.ts'
 
 const FILE_BYTES_MAX = 2 ** 20
 
-/** One address of a registry. */
+/** One address of a server. */
 export interface Endpoint {
   /** For people, such as `10.0.0.8:8500`. */
   readonly name: string

@@ -1,8 +1,7 @@
-/** HTTP for all registries: several addresses, TLS, a deadline for each wait, and a limit for each answer. */
+/** HTTP for registries and log servers: several addresses, TLS, a deadline for each wait, and a limit for each answer. */
 import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest } from 'node:http'
 import type * as z from 'zod'
-import { type Clock, formatAge, messageOf } from '../../base/index.ts'
-import { quoteLine } from '../../messages/index.ts'
+import { type Clock, formatAge, messageOf, quoteLine } from '../../base/index.ts'
 import { type Connection, type Endpoint, networkProblem, tlsOptionsOf } from './connection.ts'
 
 /** Consul's answer for 5,000 instances has about 10 MiB. */
@@ -33,7 +32,7 @@ export interface HttpRequest {
   readonly signal: AbortSignal
 }
 
-/** The registry has answered with a status of 300 or more. Redirects are not followed, because of the token. */
+/** The server has answered with a status of 300 or more. Redirects are not followed, because of the token. */
 export class StatusError extends Error {
   readonly status: number
   /** The first bytes of the body. */
@@ -48,7 +47,7 @@ export class StatusError extends Error {
 }
 
 /**
- * A client for one registry. After a failure of the network, garbage, or a status of 500 or more, the next
+ * A client for one registry or log server. After a failure of the network, garbage, or a status of 500 or more, the next
  * request goes to the next address. Each message of an error is a part of a sentence for the operator.
  */
 export class HttpClient {
