@@ -81,7 +81,7 @@ export function createApp(config: WebappConfig): Express {
   app.get('/', (request, response) => answer(config, request, response))
   app.post('/', (request, response) => {
     if (idFrom(request) === undefined) {
-      response.status(400).json({ error: 'a POST needs an id: ?id=, { "id": … } or x-request-id' })
+      response.status(400).json({ error: 'a POST needs an id: ?id=, { "id": … } or x-ledger-id' })
       return
     }
     answer(config, request, response)
@@ -89,10 +89,13 @@ export function createApp(config: WebappConfig): Express {
   app.use(
     (
       failure: { status?: number; message: string },
-      _request: Request,
+      request: Request,
       response: Response,
       _n: NextFunction,
     ) => {
+      // With the balancer's id, `muster logs --everywhere --grep ID` shows this line beside its request.
+      const id = request.get('x-request-id') ?? '-'
+      console.error(`request ${id} has failed: ${JSON.stringify(failure.message)}`)
       response.status(failure.status ?? 500).json({ error: failure.message })
     },
   )
@@ -115,7 +118,7 @@ function answer(config: WebappConfig, request: Request, response: Response): voi
 function idFrom(request: Request): string | undefined {
   const body: unknown = request.body
   const inBody = typeof body === 'object' && body !== null && 'id' in body ? body.id : undefined
-  const given = request.query['id'] ?? inBody ?? request.get('x-request-id')
+  const given = request.query['id'] ?? inBody ?? request.get('x-ledger-id')
   const id = typeof given === 'number' ? String(given) : given
   return typeof id === 'string' && ID_PATTERN.test(id) ? id : undefined
 }

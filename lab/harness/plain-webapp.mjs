@@ -12,7 +12,7 @@ const ledger = openSync(SERVER_LEDGER, 'a')
 
 // Idle connections are the balancer's to close: one closed here could meet a request on its way.
 const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
-  const id = request.headers['x-request-id']
+  const id = request.headers['x-ledger-id']
   if (request.method === 'POST' && id !== undefined) writeSync(ledger, `${String(id)}\n`)
   response.statusCode = request.url.split('?')[0] === '/' ? 200 : 404
   for (const [name, value] of Object.entries(identity)) response.setHeader(name, value)

@@ -29,7 +29,7 @@ const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) =>
   response.setHeader('x-backend-name', name)
   if (!request.url?.startsWith('/work'))
     return void response.end(JSON.stringify({ name, startedAtMs, listeningAtMs } satisfies AppStart))
-  const line = `${String(request.headers['x-request-id'] ?? 'done')}\n`
+  const line = `${String(request.headers['x-ledger-id'] ?? 'done')}\n`
   waiting.push(() => {
     if (request.method === 'POST' && SERVER_LEDGER) appendFileSync(SERVER_LEDGER, line)
     response.end(line)

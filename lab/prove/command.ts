@@ -88,7 +88,7 @@ muster prove kill-begins [SERVER]               in COMMAND: call it before you k
 muster prove kill-ends [SERVER]                 in COMMAND: call it when SERVER is gone, or runs again
 
 Requests are sent at a fixed rate, whether earlier ones are answered or not. There are five kinds: close (a new connection
-for each request), keep-alive, post (with an id, as ?id= and x-request-id), browser (a POST that is sent again if its connection
+for each request), keep-alive, post (with an id, as ?id= and x-ledger-id), browser (a POST that is sent again if its connection
 closes without an answer, as browsers do), and websocket (messages that are echoed).
 
   lost      a request without a good answer

@@ -15,7 +15,7 @@ import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
 import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { type HaproxyProblem, problemOf, RuntimeSocketError } from './config/errors.ts'
-import { ACCESS_LOG_FORMAT, type AccessLine, parseAccessLine } from './file/access-log.ts'
+import { type AccessLine, BASIC_LOG_FORMAT, parseAccessLine } from './file/access-log.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import { bindAddresses } from './file/config-structure.ts'
 import { hasSharedTables } from './file/peers.ts'
@@ -345,7 +345,7 @@ export class Balancer implements AsyncDisposable {
   /** Tells whether HAProxy writes an access log that `readAccessLine` can read. */
   writesAccessLog(): boolean {
     const { loaded } = this.#parts.control
-    const hasFormat = loaded.some(({ lines }) => lines.some(line => line.includes(ACCESS_LOG_FORMAT)))
+    const hasFormat = loaded.some(({ lines }) => lines.some(line => line.includes(BASIC_LOG_FORMAT)))
     return hasFormat && logsToStdout(loaded)
   }
 

@@ -108,7 +108,7 @@ function http1Client(host: string, ca: string): Client {
         host,
         agent,
         method: 'POST',
-        headers: { 'x-request-id': id, host: NAME },
+        headers: { 'x-ledger-id': id, host: NAME },
       })
       const [response] = (await once(outgoing.end('a'), 'response')) as [IncomingMessage]
       if (!outgoing.reusedSocket) connections++
@@ -128,7 +128,7 @@ function http2Client(host: string, ca: string): Client {
       session = connectHttp2(`https://${host}`, { servername: NAME, ca }).on('error', () => undefined)
       connections++
     }
-    const stream = session.request({ ':method': 'POST', 'x-request-id': id })
+    const stream = session.request({ ':method': 'POST', 'x-ledger-id': id })
     try {
       const [headers] = await once(stream.end('a'), 'response')
       await text(stream)

@@ -128,7 +128,7 @@ test('muster prove finds POSTs that ran twice with the ledger of the server', as
 test('muster prove counts requests in flight at an announced kill as unknown', async () => {
   const silent = createServer((asked, answer) => {
     if (asked.method === 'GET') answer.end('good')
-    else if (asked.headers['x-request-id'] !== undefined) setTimeout(() => asked.socket.destroy(), 300)
+    else if (asked.headers['x-ledger-id'] !== undefined) setTimeout(() => asked.socket.destroy(), 300)
   })
   await once(silent.listen(3003, IP), 'listening')
   const words = (word: string) => `${process.execPath} ${MUSTER} prove ${word} web-1`

@@ -19,7 +19,7 @@ const cluster = { encrypt: Buffer.alloc(32, 9).toString('base64') }
 const EVERYWHERE = ['restart', 'web', '--everywhere', '--watch-for']
 /** Passes its checks, and answers the requests of the load with an error. */
 const BAD_APP = `require('node:http').createServer((request, response) => {
-  response.writeHead(request.headers['x-request-id'] ? 500 : 200).end()
+  response.writeHead(request.headers['x-ledger-id'] ? 500 : 200).end()
 }).listen(process.env.PORT, process.env.HOST)`
 
 /** A balancer and hosts that share the service `web`. A server names its host and version in each answer. */

@@ -242,7 +242,7 @@ mkdir --mode 777 "$files/ledger" # the ids of all POSTs that the application has
 cat >"$files/application/index.js" <<'END'
 const name = require('os').hostname()
 require('http').createServer((request, response) => {
-  const id = request.headers['x-request-id']
+  const id = request.headers['x-ledger-id']
   if (request.method === 'POST') require('fs').appendFileSync('/ledger/executed', `${id}\n`)
   setTimeout(() => response.end(name), 50)
 }).listen(3000, () => console.log('the application listens'))

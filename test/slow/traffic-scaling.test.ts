@@ -34,7 +34,7 @@ test('doctor names concurrency when requests wait inside gunicorn', async () => 
   await using tier = await Tier.open()
   const site = await Site.start(tier, 'no concurrency', [GUNICORN], { ...SCALE, min: 1 })
   // These clients wait for each answer. So no pile of requests grows, and only gunicorn's listen queue tells.
-  tier.spawn(['wrk', '-t1', '-c12', '-d120s', '--timeout', '30s', '-H', 'x-request-id: 1', tier.site])
+  tier.spawn(['wrk', '-t1', '-c12', '-d120s', '--timeout', '30s', '-H', 'x-ledger-id: 1', tier.site])
   await site.untilDoctorSays('concurrency')
 })
 

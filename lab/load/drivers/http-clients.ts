@@ -112,7 +112,7 @@ export class HttpClients {
       method,
       path: `${pathname}${search}${search === '' ? '?' : '&'}id=${id}`,
       agent: isKept ? this.#keepAliveAgent : false,
-      headers: { 'x-request-id': id, ...(method === 'POST' ? { 'content-length': 0 } : {}) },
+      headers: { 'x-ledger-id': id, ...(method === 'POST' ? { 'content-length': 0 } : {}) },
       ...(this.#isTls && this.#settings.insecure ? { rejectUnauthorized: false } : {}),
     })
   }

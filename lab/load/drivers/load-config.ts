@@ -3,7 +3,7 @@ import type { Kind } from '../kinds.ts'
 export interface LoadConfig {
   /**
    * An `http://` or `https://` URL. Each request has its id as `?id=` and in the header
-   * `x-request-id`.
+   * `x-ledger-id`.
    */
   readonly url: string
   /** Requests per second for each kind. Only POSTs can prove that no request ran twice. */

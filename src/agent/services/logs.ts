@@ -68,17 +68,23 @@ export function readLogPage(
   return { lines: reports, next: formatPositions(next), more }
 }
 
-/** Reports a request as `10.0.0.9 GET /cart 200 12 ms web/web-2`. */
+/** Reports a request as `10.0.0.9 GET /cart 200 12 ms web/web-2 host=shop.example id=…`. */
 function accessReportOf(record: AccessRecord): LogLineReport {
-  const { atMs, client, method, path, status, durationMs: ms, pool, server, ending } = record
+  const { atMs, client, method, path, status, durationMs: ms, pool, server, ending, host, id } = record
   const endedEarly = ending !== '--'
   const parts = [client, method, path || '*', status < 0 ? '-' : status, `${ms} ms`]
+  parts.push(`${pool}/${server ?? '-'}`)
+  if (endedEarly) parts.push(ending)
+  if (host !== undefined) parts.push(`host=${host}`)
+  if (id !== undefined) parts.push(`id=${id}`)
   return {
     at: new Date(atMs).toISOString(),
     service: ACCESS_LOG,
-    line: [...parts, `${pool}/${server ?? '-'}`, ...(endedEarly ? [ending] : [])].join(' '),
+    line: parts.join(' '),
     request: {
+      ...(id === undefined ? {} : { id }),
       client,
+      ...(host === undefined ? {} : { host }),
       method,
       path,
       ms,

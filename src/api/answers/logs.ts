@@ -2,7 +2,9 @@ import * as z from 'zod'
 import { boolean, type Infer, integer, isoTime, number, text } from './common.ts'
 
 export const RequestReport = z.object({
+  id: text.optional().describe('The `X-Request-Id`. Absent if the request was refused as invalid.'),
   client: text,
+  host: text.optional().describe('The host name that the client has asked for.'),
   method: text,
   path: text.describe('Without the query.'),
   status: integer.optional().describe('Absent if there was no response.'),

@@ -2,9 +2,12 @@
  * The access log. HAProxy writes one line for each request to its standard output.
  *
  * The path is without its query, which can contain secrets. HAProxy encodes control characters and
- * quotes in it.
+ * quotes in it. `visitors.ts` sets the host name and the id, and makes sure that they have no spaces.
  */
-export const ACCESS_LOG_FORMAT = '%[date(0,ms)] %ci %HM %ST %Ta %ts %b %s %si:%sp %{+Q}HPO'
+
+/** The fields that Muster needs. A user's template may have only these. */
+export const BASIC_LOG_FORMAT = '%[date(0,ms)] %ci %HM %ST %Ta %ts %b %s %si:%sp %{+Q}HPO'
+export const ACCESS_LOG_FORMAT = `${BASIC_LOG_FORMAT} host=%[var(txn.muster_host)] id=%[var(txn.muster_id)]`
 
 export interface AccessLine {
   /** When the response was complete, in milliseconds since 1970. */
@@ -23,16 +26,27 @@ export interface AccessLine {
   readonly server: string
   /** For example `10.0.0.7:3000`, or `-:-`. */
   readonly address: string
+  /** The name in `Host`, in lower case and without the port. */
+  readonly host: string | undefined
+  /** The `X-Request-Id`. A request that is refused as invalid has none. */
+  readonly id: string | undefined
 }
 
-const LINE = /^(\d{13}) (\S+) (\S+) (-?\d+) (-?\d+) (\S\S) (\S+) (\S+) (\S+) "(.*)"$/
+const LINE = /^(\d{13}) (\S+) (\S+) (-?\d+) (-?\d+) (\S\S) (\S+) (\S+) (\S+) "(.*)"(?: host=(\S*) id=(\S*))?$/
 
 /** @returns undefined if the line does not have the format above */
 export function parseAccessLine(line: string): AccessLine | undefined {
   const [found, atMs, client = '', method = '', status, durationMs, ending = '', ...rest] =
     LINE.exec(line) ?? []
   if (found === undefined) return undefined
-  const [backend = '', server = '', address = '', path = ''] = rest
+  const [backend = '', server = '', address = '', path = '', host, id] = rest
   const numbers = { atMs: Number(atMs), status: Number(status), durationMs: Number(durationMs) }
-  return { ...numbers, client, method, path, ending, backend, server, address }
+  // Only the signs of an IPv6 address are decoded.
+  const names = { host: valueOf(host)?.replace(/%5B|%3A|%5D/g, decodeURIComponent), id: valueOf(id) }
+  return { ...numbers, client, method, path, ending, backend, server, address, ...names }
+}
+
+/** HAProxy writes `-` for a field without a value. */
+function valueOf(field: string | undefined): string | undefined {
+  return field === '-' || field === '' ? undefined : field
 }

@@ -88,14 +88,14 @@ const PROXY_HEADERS = [
   'x-(url-)?scheme',
   'front-end-https',
 ].map(pattern => pattern.replaceAll('-', '[-_.]'))
-/** Nobody may send these. CGI turns `Proxy` into `HTTP_PROXY` (httpoxy). */
-const FORBIDDEN_HEADERS = ['proxy', 'x-muster-door']
+/** Nobody may pass these on. CGI turns `Proxy` into `HTTP_PROXY` (httpoxy). The id is set again later. */
+const FORBIDDEN_HEADERS = ['proxy', 'x-muster-door', 'x[-_.]request[-_.]id']
 /** Muster looks for the visitor behind this many trusted proxies. */
 const PROXIES_MAX = 3
 
 /**
- * Removes what a visitor says about himself, and sets `X-Forwarded-Proto` and `-Host`. Behind trusted
- * proxies, `src` becomes the visitor's address. `option forwardfor` then writes `X-Forwarded-For`.
+ * Removes what a visitor says about himself, and sets `X-Forwarded-Proto`, `-Host` and `X-Request-Id`.
+ * Behind trusted proxies, `src` becomes the visitor's address. `option forwardfor` then writes `X-Forwarded-For`.
  */
 export function forwardedLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const binds = [...frontend.bind, ...(frontend.tls?.bind ?? [])]
@@ -104,14 +104,23 @@ export function forwardedLines(frontend: FrontendSettings, config: BalancerConfi
     ...(takesIpv4OverIpv6 ? ['http-request set-src src,regsub(^::ffff:,)'] : []),
     `http-request sc-inc-gpc0(2) if { req.hdr(x-forwarded-for) -m found }${andUntrusted(config)}`,
     // A second proxy, such as nginx in front of PHP, would remove the headers that `Connection` names.
-    'http-request del-header connection if { req.hdr(connection) -i -m beg x-forwarded host }',
+    'http-request del-header connection if { req.hdr(connection) -i -m beg x-forwarded x-request-id host }',
     ...(config.trusted_proxies.length === 0 ? DIRECT_LINES : proxiedLines()),
+    'http-request add-header X-Request-Id %[var(txn.muster_id)]',
+    'http-after-response set-header X-Request-Id %[var(txn.muster_id)] if { var(txn.muster_id) -m found }',
+    // For the access log. A user's template may lack `targetLines`, so the name can be any text.
+    'http-request set-var(txn.muster_host) req.fhdr(host),host_only,bytes(0,254),url_enc',
   ]
 }
 
+/** Fits UUIDs, Base64 and the ids of the usual CDNs. It has no space, quote or control character. */
+const REQUEST_ID = '^[A-Za-z0-9_.:;=+/@|-]{2,128}$'
+/** Frontend rules run once for a request, so all its attempts have the same id. */
+const NEW_ID = 'http-request set-var(txn.muster_id) uuid'
+
 const SET_PROTO = 'http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]'
 const SET_HOST = 'http-request set-header X-Forwarded-Host %[req.fhdr(host)]'
-const DIRECT_LINES = [deleteLine([...PROXY_HEADERS, ...FORBIDDEN_HEADERS]), SET_PROTO, SET_HOST]
+const DIRECT_LINES = [NEW_ID, deleteLine([...PROXY_HEADERS, ...FORBIDDEN_HEADERS]), SET_PROTO, SET_HOST]
 
 /**
  * The visitor is the last address in `X-Forwarded-For` that is no trusted proxy. He may have written
@@ -119,6 +128,9 @@ const DIRECT_LINES = [deleteLine([...PROXY_HEADERS, ...FORBIDDEN_HEADERS]), SET_
  */
 function proxiedLines(): string[] {
   const lines = [
+    // A test of the header itself would pass if only one of several is valid.
+    'http-request set-var(txn.muster_id) req.fhdr(x-request-id) if muster.trusted',
+    `${NEW_ID} unless { var(txn.muster_id) -m reg '${REQUEST_ID}' }`,
     `${deleteLine(PROXY_HEADERS)} unless muster.trusted`,
     deleteLine([...FORBIDDEN_HEADERS, 'x[_.]forwarded.*', 'x-forwarded[_.].*']), // no proxy writes them so
     `${SET_PROTO} unless { req.hdr(x-forwarded-proto) -m found }`,

@@ -30,7 +30,7 @@ async function serve(options: LedgerOptions) {
 test('the id of an unsafe request is recorded each time it runs, but not for GETs and requests without an id', async () => {
   await using app = await serve({})
   for (const path of ['/a?id=p1', '/?id=p1', '/']) await fetch(app.url + path, { method: 'POST' })
-  await fetch(app.url, { method: 'PUT', headers: { 'x-request-id': 'p2' } })
+  await fetch(app.url, { method: 'PUT', headers: { 'x-ledger-id': 'p2' } })
   await fetch(`${app.url}/?id=g1`)
   expect(await (await fetch(`${app.url}/.muster/ledger`)).text()).toBe('p1\np1\np2\n')
 })

@@ -13,7 +13,7 @@ export interface LedgerOptions {
   readonly file?: string
   /**
    * Returns the id of a request. If it returns undefined, the request is not recorded.
-   * Default: the header `x-request-id`, or the query parameter `id`.
+   * Default: the header `x-ledger-id`, or the query parameter `id`.
    */
   readonly idOf?: (request: IncomingMessage) => string | undefined
   /**
@@ -119,7 +119,7 @@ function memoryStore(): Store {
 }
 
 function defaultId(request: IncomingMessage): string | undefined {
-  const header = request.headers['x-request-id']
+  const header = request.headers['x-ledger-id']
   if (typeof header === 'string') return header
   return new URLSearchParams(queryOf(request.url ?? '/')).get('id') ?? undefined
 }
