@@ -86,6 +86,9 @@ export const ROUTES = {
     rights: ['socket', 'viewer', 'operator', 'ring'],
     query: z.object({
       service: params.optionalText.describe('Default: all services.'),
+      grep: params.optionalText.describe(
+        'Only lines with this plain text, of those that the other parameters choose. Without `service`, the access log is searched, too. A page can be empty although `more` is true.',
+      ),
       after: params.optionalText.describe(
         'The value `next` of a page, to get the lines after it. Then `since` and `last` are ignored.',
       ),

@@ -210,6 +210,18 @@ test('drain says what to do with a server that only the template lists', async (
   await expect(drain('web3')).rejects.toThrow('no server is called that')
 })
 
+test('a search goes on after pages without a match', async () => {
+  const line = { at: '2026-01-01T00:00:00.000Z', service: 'web', line: 'found' }
+  const logs = async ({ after = '' }: RequestOf<'GET /v1/logs'>) => {
+    const isLast = after.length === 3
+    return { lines: isLast ? [line] : [], next: `${after}.`, more: !isLast }
+  }
+  const told = await toldBy({ 'GET /v1/logs': logs }, socket =>
+    runLogs('web', { socket, grep: 'found' }),
+  )
+  expect(told.stdout).toMatch(/ found\n$/)
+})
+
 test('an empty access log says whether the template lacks the lines for it', async () => {
   const emptyLog = (lacksAccessLog: boolean) => {
     const routes = {

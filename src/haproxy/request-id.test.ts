@@ -62,5 +62,9 @@ test('a line without host name and id is still read as a request', async () => {
   const { balancer } = await siteWith([])
   const line = '1798279200000 10.0.0.9 GET 200 4 -- web slot1 10.0.0.7:3000 "/cart"'
   for (const text of [line, `${line} host=- id=-`])
-    expect(balancer.readAccessLine(text)).toMatchObject({ path: '/cart', host: undefined, id: undefined })
+    expect(balancer.readAccessLine(text)).toMatchObject({
+      path: '/cart',
+      host: undefined,
+      id: undefined,
+    })
 })

@@ -17,7 +17,11 @@ const echoServers = () =>
     const lines = rawHeaders.flatMap((name, at) =>
       at % 2 ? [] : `${name.toLowerCase()}: ${rawHeaders[at + 1]}`,
     )
-    response.end(JSON.stringify(lines.filter(line => !/^(host|user-agent|accept|x-request-id):/.test(line)).sort()))
+    response.end(
+      JSON.stringify(
+        lines.filter(line => !/^(host|user-agent|accept|x-request-id):/.test(line)).sort(),
+      ),
+    )
   })
 
 async function headersSeen(url: string, from: string, ...headers: string[]): Promise<unknown> {

@@ -12,6 +12,8 @@ export interface LogSources {
 
 /** How often a waiting request looks for new lines. One look takes 0.1 ms for each service. */
 const POLL_MS = 100
+/** After this time a search answers, and the client asks for the rest. So no search outlives its client for long. */
+const SEARCH_MS_MAX = 500
 
 /** Answers `GET /v1/logs`. @throws NotFoundError if there is no such service */
 export async function logsOf(
@@ -26,10 +28,10 @@ export async function logsOf(
     throw new NotFoundError(
       `${node} has no service "${query.service}"; its services are: ${names.join(', ') || 'none'}`,
     )
-  const deadlineMs = clock.nowMs() + waitMs
+  const beganMs = clock.nowMs()
   let page = readLogPage(sources, query)
-  while (page.lines.length === 0 && clock.nowMs() < deadlineMs) {
-    await sleep(clock, POLL_MS)
+  while (page.lines.length === 0 && clock.nowMs() - beganMs < (page.more ? SEARCH_MS_MAX : waitMs)) {
+    await sleep(clock, page.more ? 0 : POLL_MS) // the agent's other work goes on between two pages
     page = readLogPage(sources, { ...query, after: page.next })
   }
   return page
@@ -38,7 +40,7 @@ export async function logsOf(
 /** Reads the next lines of a service with its replicas, or of all services. It never waits. */
 export function readLogPage(
   { supervisor, balancer }: LogSources,
-  { service, after, since, last }: RequestOf<'GET /v1/logs'>,
+  { service, grep, after, since, last }: RequestOf<'GET /v1/logs'>,
 ): LogPage {
   const replicas = supervisor.services().filter(({ spec }) => spec.replicaOf === service)
   const names = new Set([service, ...replicas.map(({ name }) => name)])
@@ -50,12 +52,12 @@ export function readLogPage(
   const { lines, next, more } = supervisor.readLogs({
     sinceMs: since,
     last,
-    // The access log has far more lines than the services, so it is only shown alone.
+    // The access log has far more lines than the services, so it is only shown alone, or searched.
     isWanted: name =>
-      service === undefined ? name !== ACCESS_LOG : names.has(name) || wasReplica(name),
-    // HAProxy writes lines such as `Proxy http stopped …` there, and also to its own log. Each start
-    // adds an empty line.
-    isShown: service === ACCESS_LOG ? line => line !== '' && !line.startsWith('Proxy ') : undefined,
+      service === undefined
+        ? name !== ACCESS_LOG || grep !== undefined
+        : names.has(name) || wasReplica(name),
+    isShown: service === ACCESS_LOG ? isShownInAccessLog : undefined,
     after: after === undefined ? undefined : parsePositions(after),
   })
   const reportOf = (name: string, atMs: number, text: string): LogLineReport => {
@@ -64,8 +66,16 @@ export function readLogPage(
     const line = name === 'haproxy' ? (balancer?.addMemberNames(text) ?? text) : text
     return { at: new Date(atMs).toISOString(), service: name, line }
   }
-  const reports = lines.map(line => reportOf(line.service, line.atMs, line.text))
+  const reports = lines
+    .filter(line => line.service !== ACCESS_LOG || isShownInAccessLog(line.text))
+    .map(line => reportOf(line.service, line.atMs, line.text))
+    .filter(({ line }) => grep === undefined || line.includes(grep))
   return { lines: reports, next: formatPositions(next), more }
+}
+
+/** HAProxy writes lines such as `Proxy http stopped …` there, and also to its own log. Each start adds an empty line. */
+function isShownInAccessLog(line: string): boolean {
+  return line !== '' && !line.startsWith('Proxy ')
 }
 
 /** Reports a request as `10.0.0.9 GET /cart 200 12 ms web/web-2 host=shop.example id=…`. */

@@ -10,6 +10,12 @@ export interface HostLine extends LogLineReport {
   readonly node: string | undefined
 }
 
+/** Chooses the lines of a host. Default: all lines of all services. */
+interface LogChoice {
+  readonly service?: string | undefined
+  readonly grep?: string | undefined
+}
+
 /** Where the first page begins. */
 export interface LogStart {
   readonly sinceMs?: number | undefined
@@ -30,14 +36,14 @@ export class LogSource {
   /** The error of the last request. */
   failure: Error | undefined
   readonly #socket: string
-  readonly #service: string | undefined
+  readonly #choice: LogChoice
   #after: string | undefined
 
-  /** @param node undefined: the local node. @param service undefined: all services */
-  constructor(socket: string, node: string | undefined, service: string | undefined) {
+  /** @param node undefined: the local node */
+  constructor(socket: string, node: string | undefined, choice: LogChoice) {
     this.#socket = socket
     this.node = node
-    this.#service = service
+    this.#choice = choice
   }
 
   /**
@@ -65,7 +71,7 @@ export class LogSource {
 
   #query({ sinceMs, count }: LogStart, waitMs: number): ClientRequestOf<'GET /v1/logs'> {
     const start = this.#after === undefined ? { since: sinceMs, last: count } : { after: this.#after }
-    return { node: this.node, service: this.#service, ...start, wait: waitMs }
+    return { node: this.node, ...this.#choice, ...start, wait: waitMs }
   }
 }
 
@@ -78,6 +84,7 @@ export async function* linesByTime(
   while (!signal.aborted) {
     const empty = sources.filter(({ lines, hasMore }) => lines.length === 0 && hasMore)
     await Promise.all(empty.map(source => source.read(start, signal)))
+    if (empty.length > 0) continue // a page of a search can be empty, and the next one not
     let oldest: LogSource | undefined
     for (const source of sources)
       if (source.lines[0] !== undefined && isBefore(source.lines[0], oldest?.lines[0])) oldest = source

@@ -8,6 +8,7 @@ import { LogPrinter, textFormat } from '../client/log-printer.ts'
 import { type HostLine, linesByTime, LogSource } from '../client/log-source.ts'
 import { formatOf, interruptSignal, printMessage } from '../output/output.ts'
 import { printable, printableLines } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -20,11 +21,17 @@ export const command: CommandSpec = {
       'only the newest lines (default: all; without --since, 100 on a terminal and with -f)',
     ),
     option('--everywhere', 'the lines of all hosts, by time, with the name of the host'),
+    option('--grep <TEXT>', 'only lines with this plain text; also searches the access log'),
   ],
   notes:
     'Without a service, shows all services of this host. ' +
     'On a balancer, the service `access` is its access log: one line for each HTTP request.',
-  examples: ['muster logs web -f', 'muster logs web --everywhere --since 10m', 'muster logs access'],
+  examples: [
+    'muster logs web -f',
+    'muster logs web --everywhere --since 10m',
+    'muster logs access',
+    'muster logs --everywhere --grep REQUEST_ID',
+  ],
   connection: 'api',
   run: (options, [service]) => runLogs(service, options),
 }
@@ -34,11 +41,13 @@ export interface LogsOptions extends ApiOptions {
   readonly since?: string
   readonly number?: string
   readonly everywhere?: boolean
+  readonly grep?: string
 }
 
 /** The default of `-n` on a terminal and with `--follow`, but not with `--since`. */
 const LINES_DEFAULT = 100
 const LINES_MAX = 10_000
+const SEARCH_LENGTH_MAX = 500
 /** A write for each line would double the time. */
 const LINES_PER_WRITE = 1_000
 /** With `--follow --everywhere`, a line waits so long for earlier lines of other hosts. */
@@ -55,6 +64,7 @@ const NO_ACCESS_LOG =
 export async function runLogs(service: string | undefined, options: LogsOptions): Promise<void> {
   const nowMs = Date.now()
   const { since, everywhere = false, follow = false } = options
+  const grep = checkSearchText(options.grep)
   const sinceMs = since === undefined ? undefined : parseTime('--since', since, nowMs)
   // `muster logs | grep` must search all lines.
   const isShort = since === undefined && (follow || process.stdout.isTTY)
@@ -62,16 +72,17 @@ export async function runLogs(service: string | undefined, options: LogsOptions)
   const count = toInteger('number', options.number, 0, LINES_MAX) ?? defaultCount
   const signal = interruptSignal()
   const socket = socketOf(options)
-  const sourceOf = (node?: string) => new LogSource(socket, node, service)
+  const sourceOf = (node?: string) => new LogSource(socket, node, { service, grep })
   const sources = everywhere ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf()]
   const printer = new LogPrinter(formatFor(service, options), everywhere ? HOLD_MS : 0)
 
-  const lines = linesByTime(sources, { sinceMs, count }, signal)
+  // The newest lines that match can be anywhere in a log.
+  const countToRead = grep === undefined || count === 0 ? count : undefined
+  const lines = linesByTime(sources, { sinceMs, count: countToRead }, signal)
   const hasPrinted = await printOldLines(lines, count, printer)
   if (signal.aborted) return
   await throwIfAllFailed(sources, sourceOf, socket, signal)
-  if (!hasPrinted && count !== 0)
-    printMessage(service === 'access' ? await noRequestsText(socket) : 'no lines yet')
+  if (!hasPrinted && count !== 0) printMessage(await noLinesText(socket, service, grep))
   if (everywhere) await reportAbsentHosts(socket)
   if (!follow) return reportMissing(sources)
   const follower = new LogFollower(printer, sinceMs ?? nowMs, signal)
@@ -80,7 +91,15 @@ export async function runLogs(service: string | undefined, options: LogsOptions)
   await follower.end()
 }
 
-async function noRequestsText(socket: string): Promise<string> {
+/** An empty text, as from a variable that is not set, would match all lines. */
+function checkSearchText(text: string | undefined): string | undefined {
+  if (text === undefined || (text !== '' && text.length <= SEARCH_LENGTH_MAX)) return text
+  throw new UsageError(`--grep takes a text of 1 to ${SEARCH_LENGTH_MAX} characters`)
+}
+
+async function noLinesText(socket: string, service?: string, grep?: string): Promise<string> {
+  if (grep !== undefined) return 'no line has this text'
+  if (service !== 'access') return 'no lines yet'
   const { balancer } = await apiRequest(socket, 'GET /v1/status')
   return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : NO_REQUESTS
 }
@@ -106,6 +125,7 @@ async function printOldLines(
     hasLines = true
     pending.push(line)
     if (count === undefined && pending.length === LINES_PER_WRITE) printer.print(pending.splice(0))
+    if (pending.length === 2 * LINES_MAX) pending.splice(0, LINES_MAX) // a search can find any number
   }
   printer.print(count === undefined ? pending : pending.slice(Math.max(0, pending.length - count)))
   return hasLines

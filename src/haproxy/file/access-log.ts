@@ -27,12 +27,13 @@ export interface AccessLine {
   /** For example `10.0.0.7:3000`, or `-:-`. */
   readonly address: string
   /** The name in `Host`, in lower case and without the port. */
-  readonly host: string | undefined
+  readonly host?: string | undefined
   /** The `X-Request-Id`. A request that is refused as invalid has none. */
-  readonly id: string | undefined
+  readonly id?: string | undefined
 }
 
-const LINE = /^(\d{13}) (\S+) (\S+) (-?\d+) (-?\d+) (\S\S) (\S+) (\S+) (\S+) "(.*)"(?: host=(\S*) id=(\S*))?$/
+const LINE =
+  /^(\d{13}) (\S+) (\S+) (-?\d+) (-?\d+) (\S\S) (\S+) (\S+) (\S+) "(.*)"(?: host=(\S*) id=(\S*))?$/
 
 /** @returns undefined if the line does not have the format above */
 export function parseAccessLine(line: string): AccessLine | undefined {
