@@ -52,11 +52,17 @@ need_build() {
 
 # --- system packages -------------------------------------------------------------------------------------------------
 
+# Takes the name of a command, or the pattern of a path.
+is_there() {
+  # shellcheck disable=SC2086 # the pattern is expanded
+  case $1 in /*) ls -d $1 ;; *) command -v "$1" ;; esac >/dev/null 2>&1
+}
+
 # Names of the packages for $use whose command is not there.
 missing_packages() {
   while read -r package command uses _; do
     case $package in '' | '#'*) continue ;; esac
-    case ,$uses, in *,"$use",*) command -v "$command" >/dev/null || printf '%s ' "$package" ;; esac
+    case ,$uses, in *,"$use",*) is_there "$command" || printf '%s ' "$package" ;; esac
   done <scripts/packages.txt
 }
 

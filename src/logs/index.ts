@@ -9,6 +9,7 @@ import type { Sinks } from './sinks.ts'
 
 /** The sinks that `log.ship` can name. Each is loaded only if it is used. */
 export const SINKS: Sinks = {
+  syslog: async () => (await import('./drivers/sinks/syslog-server.ts')).syslogServerSink,
   file: async () => (await import('./drivers/sinks/json-file.ts')).jsonFileSink,
 }
 

@@ -1,6 +1,7 @@
 /** The setting `log.ship`. It has one key for each sink. */
 import * as z from 'zod'
-import { line, path, section, settings } from '../base/schema.ts'
+import { conflict, line, path, section, settings } from '../base/schema.ts'
+import { syslogProblem } from './syslog-url.ts'
 
 const url = line
   .min(1, 'must not be empty')
@@ -55,9 +56,14 @@ export const ship = section({
     'A receiver of OpenTelemetry over HTTP, such as `http://collector:4318`.',
   ),
 
-  syslog: sink(tls).describe(
-    'A syslog server: `relp://HOST:2514`, `tcp://HOST:514` or `tls://HOST:6514`.',
-  ),
+  syslog: sink(tls)
+    .check(({ value, issues }) => {
+      const problem = value && syslogProblem(value)
+      if (problem !== undefined) issues.push(conflict([], problem))
+    })
+    .describe(
+      'A syslog server: `relp://HOST:2514`, `relp+tls://HOST:2514`, `tcp://HOST:514` or `tls://HOST:6514`.',
+    ),
 
   file: z
     .union(

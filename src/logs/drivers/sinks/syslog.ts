@@ -1,6 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import type { LogLine, LogSink } from '../../sink.ts'
+import { piecesOf, priorityOf } from '../../syslog-message.ts'
 
 interface SyslogOptions {
   /** The number of the facility, 0 to 23. */
@@ -11,7 +12,6 @@ interface SyslogOptions {
   readonly pid?: number
 }
 
-const INFORMATION = 6
 /**
  * Longer lines are split here. `logger` would split them too, but would read a priority at the
  * beginning of each piece. So an application could send `<0>`, which goes to all terminals.
@@ -22,24 +22,14 @@ const TEXT_BYTES_MAX = 4_096
 export function syslogSink({ facility, tag, pid }: SyslogOptions): LogSink {
   const sender = pid === undefined ? ['--tag', tag] : ['--tag', tag, `--id=${pid}`]
   const argv = ['--prio-prefix', ...sender, '--size', String(2 * TEXT_BYTES_MAX), '--socket-errors=on']
-  const messagesOf = ({ text, severity = INFORMATION }: LogLine) =>
-    piecesOf(text).map(piece => `<${8 * facility + severity}>${piece}\n`)
+  const messagesOf = (line: LogLine) =>
+    piecesOf(line.text.replaceAll('\n', ' '), TEXT_BYTES_MAX).map(
+      piece => `${priorityOf(facility, line)}${piece}\n`,
+    )
   return {
     name: 'syslog',
     write: (lines, signal) => runLogger(argv, lines.flatMap(messagesOf).join(''), signal),
   }
-}
-
-function piecesOf(text: string): string[] {
-  const pieces: string[] = []
-  let rest = Buffer.from(text.replaceAll('\n', ' '))
-  while (rest.length > TEXT_BYTES_MAX) {
-    let end = TEXT_BYTES_MAX
-    while ((rest.readUint8(end) & 0xc0) === 0x80) end-- // in the middle of a character
-    pieces.push(rest.toString('utf8', 0, end))
-    rest = rest.subarray(end)
-  }
-  return [...pieces, rest.toString()]
 }
 
 async function runLogger(argv: readonly string[], input: string, signal: AbortSignal): Promise<void> {

@@ -1,0 +1,103 @@
+/** Makes syslog messages, for the host's syslog and for a server. */
+import type { LogRecord } from './record.ts'
+import type { LogLine } from './sink.ts'
+
+const INFORMATION = 6
+const LOCAL0 = 16
+/** By default, rsyslog cuts a message at 8,096 bytes. */
+const MESSAGE_BYTES_MAX = 8_000
+/** Room for ` part="100/100"` and the characters around it. */
+const PART_BYTES = 24
+/** With these limits, the fields leave more than 1,000 bytes of each message for the text. */
+const FIELD_BYTES_MAX = 256
+const ID_BYTES_MAX = 512
+/** Muster has no enterprise number. RFC 5612 reserves this one for examples. */
+const FIELDS_NAME = 'muster@32473'
+/** rsyslog writes a tab as `#011`, and then cuts what is too long. */
+const ESCAPE_BYTES = 4
+
+/** @param facility 0 to 23 */
+export function priorityOf(facility: number, { severity = INFORMATION }: LogLine): string {
+  return `<${8 * facility + severity}>`
+}
+
+/**
+ * Splits a text between characters. Tabs and newlines stay, so a stack trace keeps its form. Other control
+ * characters become `#000` to `#177`, as in rsyslog: many servers end a message at a NUL.
+ */
+export function piecesOf(text: string, bytesMax: number): string[] {
+  const safe = text.replace(/[^\t\n -~\x80-\uffff]/g, escapeControl)
+  if (safe.length * ESCAPE_BYTES <= bytesMax) return [safe]
+  const pieces: string[] = []
+  let [start, end, bytes] = [0, 0, 0]
+  for (const character of safe) {
+    const size = bytesOf(character.codePointAt(0) ?? 0)
+    if (bytes + size > bytesMax) {
+      pieces.push(safe.slice(start, end).replace(/\n$/, escapeControl)) // a server drops a last newline
+      start = end
+      bytes = 0
+    }
+    bytes += size
+    end += character.length
+  }
+  return [...pieces, safe.slice(start)]
+}
+
+/** Returns the messages of RFC 5424 for a record. A long record has several, with `part="1/3"` and so on. */
+export function toSyslogMessages(record: LogRecord): string[] {
+  const head = `${headerOf(record)} [${FIELDS_NAME}${fieldsOf(record)}`
+  const pieces = piecesOf(record.text, MESSAGE_BYTES_MAX - PART_BYTES - Buffer.byteLength(head))
+  return pieces.map((piece, i) => {
+    const part = pieces.length === 1 ? '' : ` part="${i + 1}/${pieces.length}"`
+    return `${head}${part}] ${piece}`
+  })
+}
+
+function headerOf(record: LogRecord): string {
+  const { host, service, instance = '', dataset } = record
+  const names = `${nameOf(host, 255)} ${nameOf(service, 48)} ${nameOf(instance, 128)} ${dataset}`
+  return `${priorityOf(LOCAL0, record)}1 ${new Date(record.atMs).toISOString()} ${names}`
+}
+
+/** A name has no slash, because many servers make a path of it. */
+function nameOf(name: string, lengthMax: number): string {
+  return name.slice(0, lengthMax).replace(/[^\w.:@-]|^\./g, '_') || '-'
+}
+
+function fieldsOf({ id, request, event, lostBytes }: LogRecord): string {
+  const own =
+    field('id', id, ID_BYTES_MAX) + field('kind', event?.kind) + field('lost_bytes', lostBytes)
+  if (request === undefined) return own
+  const { client, host, method, path, status, ms, pool, server, address, ending } = request
+  const more = {
+    request_id: request.id,
+    client,
+    host,
+    method,
+    path,
+    status,
+    ms,
+    pool,
+    server,
+    address,
+    ending,
+  }
+  return Object.entries(more).reduce((all, [name, value]) => all + field(name, value), own)
+}
+
+function field(name: string, value: string | number | undefined, bytesMax = FIELD_BYTES_MAX): string {
+  if (value === undefined) return ''
+  const [start = ''] = piecesOf(String(value).replace(/[\t\n]/g, escapeControl), bytesMax)
+  return ` ${name}="${start.replace(/["\\\]]/g, '\\$&')}"`
+}
+
+function escapeControl(character: string): string {
+  return `#${character.charCodeAt(0).toString(8).padStart(3, '0')}`
+}
+
+function bytesOf(codePoint: number): number {
+  if (codePoint < 0x20) return ESCAPE_BYTES
+  if (codePoint < 0x80) return 1
+  if (codePoint < 0x800) return 2
+  return codePoint < 0x10000 ? 3 : 4
+}

@@ -1,0 +1,22 @@
+import { expect, test } from 'vitest'
+import { ship } from './schema.ts'
+import { parseSyslogUrl } from './syslog-url.ts'
+
+test('a URL without a port gets the usual one', () => {
+  expect(['relp://logs', 'tcp://[::1]/', 'tls://10.0.0.9'].map(parseSyslogUrl)).toMatchObject([
+    { host: 'logs', port: 2514, usesRelp: true },
+    { host: '::1', port: 514, usesTls: false },
+    { host: '10.0.0.9', port: 6514, usesTls: true },
+  ])
+})
+
+test.each([
+  ['udp://logs:514', 'UDP loses lines'],
+  ['logs:514', 'takes relp://'],
+  ['relp://logs:0', 'takes relp://'],
+  [{ url: 'tcp://logs', ca_file: '/ca.pem' }, 'has ca_file, but its URL has no TLS'],
+])('log.ship.syslog: %j is refused with the reason', (syslog, reason) => {
+  expect(ship.safeParse({ syslog }).error?.issues).toMatchObject([
+    { message: expect.stringContaining(reason) },
+  ])
+})
