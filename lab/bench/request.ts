@@ -114,7 +114,7 @@ export async function accessLogTable(bench: Bench): Promise<void> {
 function tailCost(path: string): number {
   const lines = readFileSync(path, 'latin1').split('\n').length
   const before = process.cpuUsage()
-  const tail = new LogTail(path, 64 * 2 ** 20, systemClock, silentLog)
+  const tail = new LogTail(path, 64 * 2 ** 20, { clock: systemClock, log: silentLog })
   tail.finish()
   const { user, system } = process.cpuUsage(before)
   tail.close()

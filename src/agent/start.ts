@@ -49,6 +49,7 @@ import {
   replaceOutdatedServices,
 } from './components/services.ts'
 import { shareSettings } from './components/shared-settings.ts'
+import { prepareShipping } from './components/shipping.ts'
 import { feedTraefik } from './components/traefik.ts'
 
 /**
@@ -67,10 +68,11 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
 
   // The host alone.
   await claimHost(host)
+  const shipping = await prepareShipping(host)
   const journalWriter = await startJournal(host)
   const dashboard = await listenForApiAndDashboard(host, journalWriter)
   await checkBalancer(host)
-  const supervisor = await superviseServices(host, journalWriter)
+  const supervisor = await superviseServices(host, journalWriter, shipping)
   const tags = createTags(host, supervisor)
   const containers = await findContainers(host, tags)
 
@@ -98,6 +100,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     services,
     handlers,
     overrides,
+    shipping,
   })
   registerServices(node, { services, configuring })
   const drains = manageDrains(node, balancing, addresses)
@@ -122,6 +125,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   components.openApi(node)
 
   // Work in the background.
+  await shipping.start(node, balancing)
   joinRing(node, agent, balancing)
   replaceOutdatedServices(node, services)
   renewCertificates(node, balancer, configuring)

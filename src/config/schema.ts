@@ -187,6 +187,13 @@ export const FileSchema = z.strictObject({
     ship: ship.describe(
       'Sends all logs of this host to one or several central places ([logs.md](logs.md)).',
     ),
+    ship_max_bytes: z
+      .int('takes a number of bytes')
+      .min(4096, 'takes at least 4096')
+      .default(256 * 2 ** 20)
+      .describe(
+        'Each log keeps up to so many bytes that a sink still lacks. Above that, the oldest go, and the sink is told.',
+      ),
   }).describe('The log, on standard error.'),
   event_handlers: listOf('takes a script', line.min(1))
     .prefault([])

@@ -111,6 +111,8 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
   readonly pool: string
   /** The name of the server's member, or its address if the member is not known any more. */
   readonly server: string | undefined
+  /** The server's `ip:port`. */
+  readonly address?: string | undefined
   /** True for a repeatable request that has lost its last attempt, too. It may crash servers. */
   readonly isSuspect: boolean
   /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */
@@ -379,6 +381,7 @@ export class Balancer implements AsyncDisposable {
       isStalledUpload,
       pool,
       server: hasServer ? member : undefined,
+      address: hasServer ? address : undefined,
     }
   }
 

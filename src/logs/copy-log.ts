@@ -1,77 +1,160 @@
-import { type Clock, messageOf, sleep, type Timer } from '../base/index.ts'
-import type { LogSink, LogSource } from './sink.ts'
+import { type Clock, messageOf, type Random, sleep, type Timer } from '../base/index.ts'
+import type { LogLine, LogSink, LogSource, Rejected, SourcePage } from './sink.ts'
 
 /** Says which log goes where. */
-export interface LogCopy {
-  readonly source: LogSource
+export interface LogCopy<Line extends LogLine = LogLine> {
+  readonly source: LogSource<Line>
   /** Asked before each page, because settings can change. While there is no sink, lines are skipped. */
-  readonly sink: () => LogSink | undefined
+  readonly sink: () => LogSink<Line> | undefined
   /** The position at which the copy begins, as `LogSource.read` takes it. */
   readonly after: string | undefined
   /** Keeps the position for the next agent. Called only when the sink has the lines before it. */
   readonly savePosition?: (position: string | undefined) => Promise<void>
   /** Called once for each outage. */
-  readonly onFailure: (reason: string, sink: LogSink | undefined) => void
+  readonly onFailure?: (reason: string, sink: LogSink<Line> | undefined) => void
+  /** Called after each attempt to copy a page, also an empty one. */
+  readonly onAttempt?: (attempt: Attempt) => void
+  /** Spreads the pauses after failures, so that many hosts do not come back to a sink at once. */
+  readonly random?: Random
+  /** The time for one write. Default: 10 s. */
+  readonly writeMsMax?: number
+  /** The time for the remaining lines. Asked at the stop. Default: 1 s. */
+  readonly lastLinesMs?: () => number
 }
 
+export type Attempt =
+  | { readonly problem: string }
+  | { readonly count: number; readonly rejected: Rejected | undefined }
+
 const POLL_MS = 250
-const RETRY_MS = 5_000
+/** The pause after a failure doubles from the first value to the second. */
+const RETRY_MS = { min: 500, max: 5_000 }
 const WRITE_MS_MAX = 10_000
-/** A sink that hangs must not delay the end of the agent for longer. */
 const LAST_LINES_MS = 1_000
+/** After the stop, a sink that is down gets so many attempts. */
+const LAST_ATTEMPTS = 3
 
 /**
- * Follows a log into a sink: reads a page, writes it, saves the position. After a failure the lines stay
- * in the log, and are sent again. Never rejects.
- * @param stop ends the copy. The remaining lines still get a second
+ * Follows a log into a sink: reads a page, writes it, saves the position. After a failure the same page
+ * is sent again, and the later lines stay in the log. Never rejects.
+ * @param stop ends the copy. The remaining lines still get `lastLinesMs`
  */
-export async function copyLog(copy: LogCopy, clock: Clock, stop: AbortSignal): Promise<void> {
-  using deadline = new Deadline(clock, stop)
-  let position = copy.after
-  let saved = position
-  let hasFailed = false
-  while (!deadline.isOver) {
+export async function copyLog<Line extends LogLine>(
+  copy: LogCopy<Line>,
+  clock: Clock,
+  stop: AbortSignal,
+): Promise<void> {
+  using deadline = new Deadline(copy, clock, stop)
+  const copier = new PageCopier(copy, deadline)
+  let lastAttempts = LAST_ATTEMPTS
+  while (!deadline.over.aborted) {
     const isLast = stop.aborted
-    const sink = copy.sink()
-    let pauseMs = POLL_MS
-    try {
-      const page = sink && copy.source.read(position)
-      if (sink && page?.lines.length) await deadline.limit(signal => sink.write(page.lines, signal))
-      position = page?.next // a full disk, on which the position cannot be saved, repeats no line
-      if (position !== saved) await copy.savePosition?.(position)
-      saved = position
-      if (page?.more === true) pauseMs = 0
-      hasFailed = false
-    } catch (failure) {
-      if (!hasFailed) copy.onFailure(messageOf(failure), sink)
-      hasFailed = true
-      pauseMs = RETRY_MS
-    }
-    if (isLast && pauseMs > 0) return
+    const outcome = await copier.copyPage()
+    if (isLast && (outcome === 'done' || (outcome === 'failed' && --lastAttempts === 0))) return
+    const retryMs = isLast ? POLL_MS : retryMsAfter(copier.failures, copy.random)
     // Also a pause of 0 lets the agent do other work.
-    await sleep(clock, pauseMs, pauseMs > 0 ? stop : undefined).catch(() => undefined)
+    const pauseMs = { more: 0, done: POLL_MS, failed: retryMs }[outcome]
+    await sleep(clock, pauseMs, isLast ? deadline.over : stop).catch(() => undefined)
   }
 }
 
+function retryMsAfter(failures: number, random: Random | undefined): number {
+  const fullMs = Math.min(RETRY_MS.max, RETRY_MS.min * 2 ** (failures - 1))
+  return fullMs * (1 - (random?.float() ?? 0) / 2)
+}
+
+class PageCopier<Line extends LogLine> {
+  /** The number of failures since the last success. */
+  failures = 0
+  readonly #copy: LogCopy<Line>
+  readonly #deadline: Deadline
+  #position: string | undefined
+  #saved: string | undefined
+  #canSave = true
+  /** The page that the sink has not confirmed. */
+  #page: SourcePage<Line> | undefined
+
+  constructor(copy: LogCopy<Line>, deadline: Deadline) {
+    this.#copy = copy
+    this.#deadline = deadline
+    this.#position = this.#saved = copy.after
+  }
+
+  async copyPage(): Promise<'more' | 'done' | 'failed'> {
+    const { source, onAttempt, onFailure } = this.#copy
+    const sink = this.#copy.sink()
+    try {
+      const page = (this.#page = sink && (this.#page ?? (await source.read(this.#position))))
+      const lines = page?.lines ?? []
+      const rejected =
+        sink && lines.length > 0
+          ? await this.#deadline.limit(signal => sink.write(lines, signal))
+          : undefined
+      const wasRepeated = this.failures > 0 // then `more` is out of date
+      this.#page = undefined
+      this.#position = page?.next
+      this.failures = 0
+      onAttempt?.({ count: lines.length, rejected: rejected ?? undefined })
+      await this.#save(sink)
+      return page?.more === true || wasRepeated ? 'more' : 'done'
+    } catch (failure) {
+      const problem = messageOf(failure)
+      onAttempt?.({ problem })
+      if (this.failures++ === 0) onFailure?.(problem, sink)
+      return 'failed'
+    }
+  }
+
+  /** A full disk, on which the position cannot be saved, neither repeats a line nor delays the next. */
+  async #save(sink: LogSink<Line> | undefined): Promise<void> {
+    if (this.#position === this.#saved) return
+    try {
+      await this.#copy.savePosition?.(this.#position)
+      this.#saved = this.#position
+      this.#canSave = true
+    } catch (failure) {
+      if (this.#canSave) this.#copy.onFailure?.(messageOf(failure), sink)
+      this.#canSave = false
+    }
+  }
+}
+
+type TimeLimits = Pick<LogCopy, 'writeMsMax' | 'lastLinesMs'>
+
 /** Limits the time of each write, and the time of all writes after the stop. */
 class Deadline implements Disposable {
-  isOver = false
+  readonly #over = new AbortController()
+  readonly over = this.#over.signal
+  readonly #limits: TimeLimits
   readonly #clock: Clock
   readonly #stop: AbortSignal
   #write: AbortController | undefined
   #timer: Timer | undefined
 
-  constructor(clock: Clock, stop: AbortSignal) {
+  constructor(limits: TimeLimits, clock: Clock, stop: AbortSignal) {
+    this.#limits = limits
     this.#clock = clock
     this.#stop = stop
     if (stop.aborted) this.#onStop()
     else stop.addEventListener('abort', this.#onStop)
   }
 
-  async limit(write: (signal: AbortSignal) => Promise<unknown>): Promise<void> {
-    this.#write = new AbortController()
-    const timer = this.#clock.after(WRITE_MS_MAX, () => this.#abortWrite())
-    await write(this.#write.signal).finally(() => timer.cancel())
+  /** After the stop, it ends in time also if the write ignores its signal, as one to a disk that hangs does. */
+  async limit<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    this.over.throwIfAborted()
+    const { signal } = (this.#write = new AbortController())
+    const timer = this.#clock.after(this.#limits.writeMsMax ?? WRITE_MS_MAX, () => this.#abortWrite())
+    let onOver: () => void = () => undefined
+    try {
+      return await new Promise<T>((resolve, reject) => {
+        onOver = () => reject(signal.reason)
+        this.over.addEventListener('abort', onOver)
+        write(signal).then(resolve, reject)
+      })
+    } finally {
+      timer.cancel()
+      this.over.removeEventListener('abort', onOver)
+    }
   }
 
   [Symbol.dispose](): void {
@@ -80,13 +163,17 @@ class Deadline implements Disposable {
   }
 
   readonly #onStop = () => {
-    this.#timer = this.#clock.after(LAST_LINES_MS, () => {
-      this.isOver = true
+    this.#timer = this.#clock.after(this.#limits.lastLinesMs?.() ?? LAST_LINES_MS, () => {
       this.#abortWrite()
+      this.#over.abort(lateError())
     })
   }
 
   #abortWrite(): void {
-    this.#write?.abort(new Error('the lines were not taken in time'))
+    this.#write?.abort(lateError())
   }
+}
+
+function lateError(): Error {
+  return new Error('the lines were not taken in time')
 }

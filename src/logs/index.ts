@@ -13,8 +13,9 @@ export const SINKS: Sinks = {
   file: async () => (await import('./drivers/sinks/json-file.ts')).jsonFileSink,
 }
 
-export { copyLog } from './copy-log.ts'
-export { LogTail } from './drivers/log-tail.ts'
+export { type Attempt, copyLog } from './copy-log.ts'
+export { LogReader, type StoredLine } from './drivers/log-reader.ts'
+export { type KeptLines, LogTail } from './drivers/log-tail.ts'
 export {
   ACCESS_LOG,
   deleteOldLogs,
@@ -27,6 +28,8 @@ export {
 export { readPosition, savePosition } from './drivers/position-file.ts'
 export { fileSink } from './drivers/sinks/file.ts'
 export { syslogSink } from './drivers/sinks/syslog.ts'
+export { LINE_BYTES_MAX } from './line-splitter.ts'
 export { MemoryLog } from './memory-log.ts'
 export type { LogRecord, RequestFields, SinkStatus } from './record.ts'
-export type { LogSink, LogSource } from './sink.ts'
+export type { LogLine, LogSink, LogSource, SourcePage } from './sink.ts'
+export type { CreateSink } from './sinks.ts'

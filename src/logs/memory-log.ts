@@ -1,4 +1,4 @@
-import type { LogLine, LogSource } from './sink.ts'
+import type { LogLine, LogSource, SourcePage } from './sink.ts'
 
 const CHARACTERS_MAX = 2 ** 20
 
@@ -17,7 +17,7 @@ export class MemoryLog implements LogSource {
     return true
   }
 
-  read(after: string | undefined): ReturnType<LogSource['read']> {
+  read(after: string | undefined): SourcePage {
     const end = this.#begin + this.#lines.length
     const passed = this.#lines.splice(0, (after === undefined ? end : Number(after)) - this.#begin)
     this.#begin += passed.length

@@ -33,12 +33,14 @@ export interface Rejected {
 }
 
 /** A log that is read page by page. */
-export interface LogSource {
+export interface LogSource<Line extends LogLine = LogLine> {
   /** @param after `next` of an earlier page. Empty: the oldest line. Undefined: the end of the log */
-  read(after: string | undefined): {
-    readonly lines: readonly LogLine[]
-    readonly next: string
-    /** True if there are more lines now. */
-    readonly more: boolean
-  }
+  read(after: string | undefined): SourcePage<Line> | Promise<SourcePage<Line>>
+}
+
+export interface SourcePage<Line extends LogLine = LogLine> {
+  readonly lines: readonly Line[]
+  readonly next: string
+  /** True if there are more lines now. */
+  readonly more: boolean
 }

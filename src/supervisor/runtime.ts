@@ -2,8 +2,11 @@ import type { ServiceReason } from './reason.ts'
 import type { Owner, ServiceSpec } from './spec.ts'
 import type { ManagedService } from './steps.ts'
 import type { Deps } from '../base/index.ts'
+import type { KeptLines } from '../logs/index.ts'
 
 export interface RuntimeDeps extends Deps {
+  /** Tells which lines of a log are not shipped yet. */
+  readonly keptLines?: KeptLines | undefined
   /** The runtime writes this into the service's record, for the next agent. */
   readonly owner: Owner
 }

@@ -23,6 +23,7 @@ const mayImport: Record<string, readonly string[]> = {
   journal: ['base'],
   import: ['haproxy', 'base'],
   api: ['base'],
+  shipping: ['api', 'journal', 'logs', 'base'],
   ledger: [],
   dashboard: ['api'],
   messages: ['vip', 'placement', 'acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
@@ -143,6 +144,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   agent: [
+    'shipping',
     'vip',
     'scheduler',
     'scaling',
@@ -204,6 +206,7 @@ const order: Record<string, readonly string[]> = {
   vip: ['.', 'drivers'],
   journal: ['.', 'drivers'],
   api: ['answers', '.', 'drivers'],
+  shipping: ['.', 'drivers'],
   ledger: ['.', 'drivers'],
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],

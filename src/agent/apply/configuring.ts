@@ -47,6 +47,7 @@ interface ConfiguringDeps {
   readonly handlers: EventHandlers
   readonly tags: NodeTags
   readonly overrides?: Overrides
+  readonly shipping?: { configure(settings: AgentConfig['log']): Promise<void> }
 }
 
 const EMPTY_BALANCER_PLAN = {
@@ -253,6 +254,7 @@ export class Configuring {
     this.#inForce = { ...next, balancer: balancer && (next.balancer ?? balancer) }
     this.#deps.overrides?.configure(scaledNamesIn(this.#inForce))
     handlers.replace(next.event_handlers.map(parseHandler))
+    await this.#deps.shipping?.configure(next.log)
     await tags.set(ownTags)
     await saveFiles(next)
   }

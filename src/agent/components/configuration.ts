@@ -5,6 +5,7 @@ import { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NewNode } from './gossip.ts'
+import type { Shipping } from './shipping.ts'
 import { startWatching } from '../apply/watching.ts'
 
 /**
@@ -14,7 +15,12 @@ import { startWatching } from '../apply/watching.ts'
 export async function manageConfiguration(
   node: NewNode,
   loaded: AgentConfig,
-  parts: BalancerParts & { services: HostServices; handlers: EventHandlers; overrides: Overrides },
+  parts: BalancerParts & {
+    services: HostServices
+    handlers: EventHandlers
+    overrides: Overrides
+    shipping: Shipping
+  },
 ): Promise<Configuring> {
   const saveFiles = (applied: AgentConfig) => saveLastGood(applied, node.log)
   await saveFiles(loaded)

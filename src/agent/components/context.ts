@@ -3,6 +3,7 @@ import type { AgentConfig } from '../../config/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Keyring } from '../../memberlist/index.ts'
 import type { Engine, Serf } from '../../serf/index.ts'
+import type { OwnLog } from '../../shipping/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { Components } from '../component.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
@@ -12,7 +13,7 @@ import type { Peers } from '../../cluster/index.ts'
 
 /** The things that the agent gets from its process. */
 export interface AgentDeps extends Deps {
-  readonly log: AgentLog
+  readonly log: AgentLog & OwnLog
   readonly pid: number
   /** Reads files, environment and flags again. @throws ConfigError */
   readonly readConfig: () => AgentConfig

@@ -8,6 +8,7 @@ import { isDiskFull } from '../drivers/usage.ts'
 import { type JournalWriter, startJournalWriter } from '../journal/journal-writer.ts'
 import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
+import type { Shipping } from './shipping.ts'
 
 /** Checks the configuration, and that no other agent uses the directories. */
 export async function claimHost(host: HostContext): Promise<void> {
@@ -43,8 +44,12 @@ export async function listenForApiAndDashboard(
 }
 
 /** Starts or adopts the services. This comes before gossip, so the first message lists the ready ones. */
-export async function superviseServices(host: HostContext, writer: JournalWriter): Promise<Supervisor> {
-  const supervisor = await startServices(host.config, host, host.scope)
+export async function superviseServices(
+  host: HostContext,
+  writer: JournalWriter,
+  { keptLines }: Shipping,
+): Promise<Supervisor> {
+  const supervisor = await startServices(host.config, { ...host, keptLines }, host.scope)
   writer.followServices(supervisor, host.scope)
   return supervisor
 }

@@ -1,7 +1,8 @@
 import { type LogLineReport, type LogPage, NotFoundError, type RequestOf } from '../../api/index.ts'
 import { type Clock, sleep } from '../../base/index.ts'
 import type { AccessRecord, Balancer } from '../../haproxy/index.ts'
-import type { Supervisor } from '../../supervisor/index.ts'
+import type { HostLogs } from '../../shipping/index.ts'
+import { replicaNumber, type Supervisor } from '../../supervisor/index.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
 
 export interface LogSources {
@@ -71,6 +72,30 @@ export function readLogPage(
     .map(line => reportOf(line.service, line.atMs, line.text))
     .filter(({ line }) => grep === undefined || line.includes(grep))
   return { lines: reports, next: formatPositions(next), more }
+}
+
+/** Tells `shipping` what the lines of this host mean. They have the same texts as in `muster logs`. */
+export function hostLogsOf({ supervisor, balancer }: LogSources): Omit<HostLogs, 'node' | 'journal'> {
+  return {
+    serviceOf(instance) {
+      const wanted = supervisor.wanted('configuration')
+      const template = wanted.find(
+        ({ name, scale }) => scale !== undefined && replicaNumber(name, instance) !== undefined,
+      )
+      return template?.name ?? instance
+    },
+    readRequest(text) {
+      const record = balancer?.readAccessLine(text)
+      if (record === undefined) return isShownInAccessLog(text) ? { text } : undefined
+      const { line, request } = accessReportOf(record)
+      return {
+        atMs: record.atMs,
+        text: line,
+        request: request && { ...request, address: record.address },
+      }
+    },
+    addMemberNames: text => balancer?.addMemberNames(text) ?? text,
+  }
 }
 
 /** HAProxy writes lines such as `Proxy http stopped …` there, and also to its own log. Each start adds an empty line. */

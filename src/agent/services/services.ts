@@ -23,6 +23,7 @@ import {
   traefikAgentsIn,
   untilStarted,
 } from '../../cluster/index.ts'
+import type { KeptLines } from '../../logs/index.ts'
 import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
 import {
   envFileChanges,
@@ -55,7 +56,11 @@ const ADOPTED_WAIT_MS = 1_000
  */
 export async function startServices(
   config: AgentConfig,
-  deps: Deps & { readonly startupAbort: StartupAbort; readonly printOutput: (line: string) => void },
+  deps: Deps & {
+    readonly startupAbort: StartupAbort
+    readonly printOutput: (line: string) => void
+    readonly keptLines?: KeptLines
+  },
   scope: Scope,
 ): Promise<Supervisor> {
   const { startupAbort } = deps

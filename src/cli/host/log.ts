@@ -1,6 +1,7 @@
 import pino from 'pino'
 import type { AgentConfig } from '../../config/index.ts'
 import { hideSecretsInJson, type Log } from '../../base/index.ts'
+import type { LogLine } from '../../logs/index.ts'
 import { localIso } from '../output/local-time.ts'
 import type { LogOutput } from '../serf/console.ts'
 import { CONTROL_CHARACTERS } from '../output/table.ts'
@@ -11,7 +12,19 @@ export interface ProcessLog extends Log {
   readonly lines: LogLines
   /** Sets the level of this log and all its children. */
   setLevel(level: Level): void
+  /**
+   * Reports the printed lines to one listener, without the copies of services' output. The first
+   * listener also gets the first lines of the process.
+   * @returns a function that removes the listener
+   */
+  readonly onOwnLine: (listener: (line: Required<LogLine>) => void) => () => void
 }
+
+/** Maps pino's levels to the severities of RFC 5424. */
+const SEVERITIES: Readonly<Record<number, number>> = { 10: 7, 20: 7, 30: 6, 40: 4, 50: 3, 60: 2 }
+/** Matches a copied line of a service. The agent's own lines about a service name their component. */
+const SERVICE_OUTPUT = /^\{"level":[23]0,"time":\d+,"service":"[^"]*","msg":/
+const FIRST_LINES_MAX = 16
 
 /**
  * Makes the logger of the process. Writes one line for each record to standard error, as JSON
@@ -27,6 +40,10 @@ export function createLog(
   output.on('error', () => undefined) // without a reader, lines are lost
   const lines = new LogLines()
   let minimumLevel = pino.levels.values[config.level] ?? 0
+  const firstRecords: string[] = []
+  let onOwnRecord: ((record: string) => void) | undefined = record => {
+    if (firstRecords.push(record) === FIRST_LINES_MAX) onOwnRecord = undefined
+  }
   const destination = {
     [Symbol.for('pino.metadata')]: true, // pino then sets `lastLevel` before each `write`
     lastLevel: 0,
@@ -36,6 +53,7 @@ export function createLog(
       if (this.lastLevel < minimumLevel) return
       output.write(config.format === 'text' ? `${formatRecord(record)}\n` : record)
       writeToSyslog?.(this.lastLevel, record)
+      if (onOwnRecord !== undefined && !SERVICE_OUTPUT.test(record)) onOwnRecord(record)
     },
   }
   // pino gets the lowest level, because `muster monitor` can show lines that are not printed.
@@ -43,7 +61,17 @@ export function createLog(
   const setLevel = (level: Level) => {
     minimumLevel = pino.levels.values[level] ?? 0
   }
-  return Object.assign(pino(options, destination) as unknown as Log, { lines, setLevel })
+  const onOwnLine: ProcessLog['onOwnLine'] = listener => {
+    onOwnRecord = record => listener(ownLineOf(record))
+    for (const record of firstRecords.splice(0)) onOwnRecord(record)
+    return () => void (onOwnRecord = undefined)
+  }
+  return Object.assign(pino(options, destination) as unknown as Log, { lines, setLevel, onOwnLine })
+}
+
+function ownLineOf(json: string): Required<LogLine> {
+  const { level, time, ...content } = JSON.parse(json) as Record<string, unknown>
+  return { atMs: Number(time), severity: SEVERITIES[Number(level)] ?? 6, text: contentText(content) }
 }
 
 /** Serf keeps the same number of lines for `serf monitor`. */

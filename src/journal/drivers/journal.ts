@@ -114,6 +114,16 @@ export class Journal implements AsyncDisposable {
     return Number.isFinite(minAt) ? minAt : undefined // infinite if unknown
   }
 
+  /** Older records were deleted. */
+  get firstIndex(): number {
+    return this.#writer.segments[0]?.firstIndex ?? 0
+  }
+
+  /** No record has a higher index. */
+  get lastIndex(): number {
+    return this.#nextIndex - 1
+  }
+
   async start(): Promise<void> {
     try {
       await this.#load()

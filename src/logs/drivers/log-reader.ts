@@ -1,6 +1,6 @@
-import { closeSync, openSync, readSync } from 'node:fs'
+import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { type Line, splitLines, textOf } from '../line-splitter.ts'
-import { skipHole } from './log-holes.ts'
+import { BLOCK_BYTES, skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
 import { timesPath } from './log-tail.ts'
 
@@ -27,10 +27,42 @@ export class LogReader implements Disposable {
    * @param isShown chooses lines by their text
    * @throws the system's error, for example if the log was just deleted
    */
-  constructor(path: string, isShown: (text: string) => boolean) {
+  constructor(path: string, isShown: (text: string) => boolean = () => true) {
     this.#isShown = isShown
     this.#times = new LogTimes(timesPath(path), 'r')
-    this.#fd = openSync(path, 'r')
+    try {
+      this.#fd = openSync(path, 'r')
+    } catch (failure) {
+      this.#times[Symbol.dispose]()
+      throw failure
+    }
+  }
+
+  /** Changes when the log is emptied or made again. Empty if the log has no times yet. */
+  get generation(): string {
+    return this.#times.generation
+  }
+
+  /** The position of the oldest line. */
+  get begin(): number {
+    return this.#times.begin
+  }
+
+  /** More than `end` if the file has output without a time, such as half a line. */
+  get fileBytes(): number {
+    return fstatSync(this.#fd).size
+  }
+
+  /** Returns the time of the first line from a position on, or else of the last line. */
+  timeAt(position: number): number {
+    const index = Math.max(
+      1,
+      this.#times.find(({ offset }) => offset <= position),
+    )
+    return (
+      this.#times.get(Math.min(index, this.#times.count - 1)).atMs ||
+      Math.round(fstatSync(this.#fd).mtimeMs)
+    )
   }
 
   /** The position after the last line. */
@@ -70,18 +102,27 @@ export class LogReader implements Disposable {
       const { offset: recordEnd, atMs } = this.#times.get(index)
       let begin = Math.max(from, this.#times.get(index - 1).offset)
       while (begin < recordEnd) {
-        if (this.#read(begin, 1)[0] === 0) begin = skipHole(this.#fd, begin, recordEnd)
+        if (this.#read(begin, 1)[0] === 0) begin = this.#skipDeleted(begin, recordEnd)
         if (begin === recordEnd) break
         const lines = this.#linesBetween(begin, recordEnd)
         if (lines.length === 0) return // somebody has truncated the file
         for (const { text, bytes } of lines) {
           const end = begin + bytes
-          const isDeleted = text.startsWith('\0') // the place of deleted lines reads as zeros
-          if (!isDeleted && this.#isShown(text)) yield { atMs, text, begin, end }
+          if (text.startsWith('\0') && this.#skipDeleted(begin, recordEnd) > begin) break
+          if (this.#isShown(text)) yield { atMs, text, begin, end }
           begin = end
         }
       }
     }
+  }
+
+  /** The place of deleted lines reads as zeros. A line that only begins with some zeros follows a newline. */
+  #skipDeleted(begin: number, end: number): number {
+    const afterHole = skipHole(this.#fd, begin, end)
+    if (afterHole > begin || begin === 0 || this.#read(begin - 1, 1)[0] !== 0) return afterHole
+    const zeros = this.#read(begin, Math.min(end - begin, BLOCK_BYTES))
+    const length = zeros.findIndex(byte => byte !== 0)
+    return begin + (length < 0 ? zeros.length : length)
   }
 
   #linesBetween(begin: number, end: number): readonly Line[] {

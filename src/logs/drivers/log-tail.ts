@@ -29,6 +29,7 @@ const POLL_MS = 250
 const RESERVE_STEP_BYTES_MAX = 512 * 1024
 /** The file begins again at this length, deleted lines included. The limit of ext4 is 16 TiB. */
 const FILE_BYTES_MAX = 8 * 2 ** 40
+const COMPARED_BYTES = 64
 const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
 /** All logs are read with it, one after the other. */
 const BUFFER = Buffer.alloc(64 * 1024)
@@ -36,8 +37,23 @@ const CANNOT_READ =
   'cannot read the log of a service, or cannot write next to it; trying again. The service can still write'
 
 /**
+ * Tells from which offset on a sink lacks the lines of a log, and how many bytes of them may stay.
+ * Undefined: there is no sink.
+ */
+export type KeptLines = (
+  path: string,
+  generation: string,
+) => { readonly from: number; readonly bytesMax: number } | undefined
+
+interface TailDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly keptLines?: KeptLines | undefined
+}
+
+/**
  * Reports the lines in the log file of a service, and records their times for `muster logs`. If
- * the file becomes too large, deletes the oldest lines that were reported.
+ * the file becomes too large, deletes the oldest lines that were reported. Lines that a sink lacks stay longer.
  *
  * The next agent continues after the last line with a time. If this agent is killed before it
  * has saved the time, the next one reports some lines again, but loses no line.
@@ -54,6 +70,7 @@ export class LogTail {
   readonly #maxBytes: number
   readonly #clock: Clock
   readonly #log: Log
+  readonly #keptLines: KeptLines | undefined
   readonly #onLine: ((line: string) => void) | undefined
   readonly #splitter = new LineSplitter()
   readonly #fd: number
@@ -72,6 +89,12 @@ export class LogTail {
   #isClosed = false
   #hasFailed = false
   #isFinishing = false
+  /** True while the log is too large because a sink lacks its lines. */
+  #isKept = false
+  /** True from a truncation until the times have begun again. */
+  #isTruncated = false
+  /** The bytes before `#readOffset`. If they change, the file was truncated and has grown again. */
+  #lastBytes = Buffer.alloc(0)
   /** The last line was complete without a newline. */
   #endsLine = false
   #watcher: FSWatcher | undefined
@@ -81,11 +104,12 @@ export class LogTail {
    * @param maxBytes maximum disk usage
    * @param onLine undefined: only records times and limits the size, for logs with very many lines
    */
-  constructor(path: string, maxBytes: number, clock: Clock, log: Log, onLine?: (line: string) => void) {
+  constructor(path: string, maxBytes: number, deps: TailDeps, onLine?: (line: string) => void) {
     this.#path = path
     this.#maxBytes = maxBytes
-    this.#clock = clock
-    this.#log = log
+    this.#clock = deps.clock
+    this.#log = deps.log
+    this.#keptLines = deps.keptLines
     this.#onLine = onLine
     this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
     this.#times = new LogTimes(timesPath(path), 'r+')
@@ -130,6 +154,7 @@ export class LogTail {
     )
     this.#splitter.flush()
     this.#readOffset = offset
+    this.#lastBytes = Buffer.alloc(0)
   }
 
   #watch(): void {
@@ -165,6 +190,8 @@ export class LogTail {
       if (!hasMore && this.#isFinishing) this.#flush()
       if (this.#isClosed) return false // `onLine` called `close`
       try {
+        if (this.#isTruncated || this.#times.count === 0) this.#times.restart()
+        this.#isTruncated = false
         this.#freeSpace()
         this.#saveTime()
       } finally {
@@ -186,9 +213,11 @@ export class LogTail {
   }
 
   #read(): boolean {
-    if (fstatSync(this.#fd).size < this.#readOffset) {
+    if (fstatSync(this.#fd).size < this.#readOffset || this.#haveLastBytesChanged()) {
       for (const line of this.#splitter.flush()) this.#onLine?.(line)
-      this.#readOffset = 0 // the file was truncated
+      this.#readOffset = 0
+      this.#isTruncated = true
+      this.#lastBytes = Buffer.alloc(0)
       this.#reservedEnd = this.#holeBytes = 0
       this.#reserveAfter = -1
     }
@@ -201,10 +230,12 @@ export class LogTail {
         BUFFER[0] === 0 ? skipHole(this.#fd, this.#readOffset, fstatSync(this.#fd).size) : 0
       if (dataOffset > this.#readOffset) {
         this.#readOffset = dataOffset
+        this.#lastBytes = Buffer.alloc(0)
         continue
       }
       this.#readOffset += bytes
       const chunk = BUFFER.subarray(0, bytes)
+      this.#lastBytes = Buffer.from(chunk.subarray(-COMPARED_BYTES))
       if (this.#onLine === undefined) this.#splitter.skip(chunk)
       else
         for (const line of this.#splitter.push(chunk)) {
@@ -216,6 +247,13 @@ export class LogTail {
     return true
   }
 
+  #haveLastBytesChanged(): boolean {
+    const { length } = this.#lastBytes
+    if (length === 0) return false
+    readSync(this.#fd, BUFFER, 0, length, this.#readOffset - length)
+    return this.#lastBytes.some((byte, index) => BUFFER[index] !== byte && BUFFER[index] !== 0) // 0: deleted
+  }
+
   get #reportedOffset(): number {
     return this.#readOffset - this.#splitter.pendingBytes
   }
@@ -223,7 +261,7 @@ export class LogTail {
   /** Records when the last lines were written. That can be long ago, if no agent was running. */
   #saveTime(): void {
     const offset = this.#reportedOffset
-    if (offset !== this.#times.end) this.#times.append(offset, fstatSync(this.#fd).mtimeMs)
+    if (offset > this.#times.end) this.#times.append(offset, fstatSync(this.#fd).mtimeMs)
     if (this.#endsLine) this.#times.endLine()
     this.#endsLine = false
   }
@@ -231,13 +269,16 @@ export class LogTail {
   #freeSpace(): void {
     const offset = this.#reportedOffset
     const isNearLastCheck = Math.abs(offset - this.#offsetAtLastCheck) < this.#maxBytes / 4
-    if (this.#isAllocating || isNearLastCheck) return
+    if (this.#isAllocating || (isNearLastCheck && !this.#isKept)) return
+    this.#isKept = false
     const { blocks, size } = fstatSync(this.#fd)
     this.#offsetAtLastCheck = offset
     const bytesOnDisk = blocks * 512 + this.#times.bytes // stat(2) counts 512-byte blocks
     if (bytesOnDisk <= this.#maxBytes * 0.75) return // the next check is a quarter later
     if (this.#canPunch && size < FILE_BYTES_MAX) return this.#deleteOlderHalf()
     if (size !== offset) return // unread lines would be lost
+    this.#isKept = this.#keptFrom() < this.#times.end && !this.#isOverKeptLimit()
+    if (this.#isKept) return
     if (size < FILE_BYTES_MAX) this.#rewriteNewest(size)
     else ftruncateSync(this.#fd, 0)
   }
@@ -255,10 +296,30 @@ export class LogTail {
   }
 
   #deleteOlderHalf(): void {
-    const middle = (Math.max(this.#times.begin, this.#holeBytes) + this.#times.end) / 2
-    const begin = this.#times.offsetFrom(middle)
+    const oldest = Math.max(this.#times.begin, this.#holeBytes)
+    const { end } = this.#times
+    const middle = this.#times.offsetFrom((oldest + end) / 2)
+    const begin = Math.min(middle, this.#keptFrom())
+    // Each deletion copies the times and starts a process, so it must be worth that.
+    this.#isKept = begin < middle
+    if (this.#isKept && begin - oldest < (end - oldest) / 16) return
     this.#punchHole(begin)
     this.#times.removeBefore(begin) // fails if the disk is full, so the hole comes first
+  }
+
+  /** Returns the offset of the oldest line that must stay for a sink. Above the limit, an eighth of them goes. */
+  #keptFrom(): number {
+    const kept = this.#keptLines?.(this.#path, this.#times.generation)
+    if (kept === undefined) return Number.POSITIVE_INFINITY
+    if (!this.#isOverKeptLimit()) return this.#times.offsetUpTo(kept.from)
+    return this.#times.offsetFrom(this.#times.end - (kept.bytesMax * 7) / 8)
+  }
+
+  #isOverKeptLimit(): boolean {
+    const kept = this.#keptLines?.(this.#path, this.#times.generation)
+    return (
+      kept !== undefined && this.#times.end - Math.max(kept.from, this.#times.begin) > kept.bytesMax
+    )
   }
 
   #punchHole(end: number): void {

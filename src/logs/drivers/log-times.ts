@@ -2,6 +2,7 @@ import {
   closeSync,
   constants,
   fstatSync,
+  ftruncateSync,
   openSync,
   readSync,
   renameSync,
@@ -9,6 +10,7 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
+import { systemRandom } from '../../base/index.ts'
 
 /** The lines before `offset`, back to the record before, were written at about `atMs`. */
 export interface LogTime {
@@ -18,13 +20,15 @@ export interface LogTime {
 
 /** All records have the same length, so that the n-th one is found at once. */
 const RECORD_BYTES = 32
+/** The place of the time in a record. */
+const TIME = { begin: 17, end: 31 }
 /** Lines that are written within this time share a record, unless they are long. */
 const STEP_MS = 10
 const STEP_BYTES = 4096
 
 /**
  * Says when the lines of a log were written. The log itself has no times, because services
- * write into it directly. The first record only says where the log begins.
+ * write into it directly. The first record says where the log begins, and has the generation in place of a time.
  */
 export class LogTimes implements Disposable {
   readonly #path: string
@@ -32,6 +36,7 @@ export class LogTimes implements Disposable {
   #count = 0
   #last: LogTime | undefined
   #canExtendLast = false
+  #generation = ''
 
   /** @throws the system's error. With `r`, also if there is no such file */
   constructor(path: string, mode: 'r' | 'r+') {
@@ -42,6 +47,11 @@ export class LogTimes implements Disposable {
 
   get count(): number {
     return this.#count
+  }
+
+  /** A random name that changes when the offsets begin at 0 again. Empty if there are no records. */
+  get generation(): string {
+    return this.#generation
   }
 
   get bytes(): number {
@@ -58,10 +68,8 @@ export class LogTimes implements Disposable {
   }
 
   get(index: number): LogTime {
-    const record = Buffer.alloc(RECORD_BYTES)
-    readSync(this.#fd, record, 0, RECORD_BYTES, index * RECORD_BYTES)
-    const [offset, atMs] = record.toString('latin1').split(' ').map(Number)
-    return { offset: offset || 0, atMs: atMs || 0 } // a power failure can damage a record
+    const [offset, atMs] = this.#read(index).split(' ').map(Number)
+    return { offset: offset || 0, atMs: (index > 0 && atMs) || 0 } // a power failure can damage a record
   }
 
   /** Returns the first index whose record is not `isBefore`, by binary search. */
@@ -81,9 +89,22 @@ export class LogTimes implements Disposable {
     return index === this.#count ? Math.max(0, this.end) : this.get(index).offset
   }
 
-  /** Adds the time of all lines before `offset`. If the log was truncated, begins again. */
+  /** Returns the last recorded offset that is not above `offset`, or else the beginning. */
+  offsetUpTo(offset: number): number {
+    return this.get(Math.max(0, this.find(record => record.offset <= offset) - 1)).offset
+  }
+
+  /** Deletes all records, and begins a new generation. It needs no new space on the disk. */
+  restart(): void {
+    const first = recordOf({ offset: 0, atMs: 0 })
+    first.write(Buffer.from(systemRandom.bytes(7)).toString('hex'), TIME.begin, 'latin1')
+    ftruncateSync(this.#fd, Math.min(this.bytes, RECORD_BYTES))
+    writeSync(this.#fd, first, 0, RECORD_BYTES, 0)
+    this.#readLast()
+  }
+
+  /** Adds the time of all lines before `offset`. */
   append(offset: number, atMs: number): void {
-    if (offset < this.end) this.#replace(recordOf({ offset: 0, atMs }))
     const last = this.#canExtendLast ? this.#last : undefined
     const isSameStep =
       last !== undefined && Math.abs(atMs - last.atMs) < STEP_MS && offset - last.offset < STEP_BYTES
@@ -92,7 +113,7 @@ export class LogTimes implements Disposable {
     writeSync(this.#fd, recordOf(record), 0, RECORD_BYTES, index * RECORD_BYTES)
     this.#last = record
     this.#count = index + 1
-    this.#canExtendLast = index > 0
+    this.#canExtendLast = true
   }
 
   /** Makes the next line begin in a new record, also if the last line has no newline. */
@@ -105,6 +126,7 @@ export class LogTimes implements Disposable {
     const first = this.find(record => record.offset < offset)
     const kept = Buffer.alloc((this.#count - first) * RECORD_BYTES)
     readSync(this.#fd, kept, 0, kept.length, first * RECORD_BYTES)
+    kept.write(this.#generation, TIME.begin, 'latin1')
     this.#replace(kept)
   }
 
@@ -125,9 +147,17 @@ export class LogTimes implements Disposable {
     this.#readLast()
   }
 
+  #read(index: number): string {
+    const record = Buffer.alloc(RECORD_BYTES)
+    readSync(this.#fd, record, 0, RECORD_BYTES, index * RECORD_BYTES)
+    return record.toString('latin1')
+  }
+
   #readLast(): void {
     this.#count = Math.floor(this.bytes / RECORD_BYTES) // a full disk can cut the last record
     this.#last = this.#count === 0 ? undefined : this.get(this.#count - 1)
+    const generation = this.#read(0).slice(TIME.begin, TIME.end).replace(/\W/g, '0')
+    this.#generation = this.#count === 0 ? '' : generation
     this.#canExtendLast = false
   }
 }

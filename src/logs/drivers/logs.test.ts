@@ -32,7 +32,12 @@ const pathOf = (log: string) => join(directory, `${log}.log`)
 
 /** Follows a log like an agent. `finish` reads all that is there. */
 function tailOf(log: string, maxBytes = 2 ** 24): LogTail {
-  const tail = new LogTail(pathOf(log), maxBytes, systemClock, silentLog, () => undefined)
+  const tail = new LogTail(
+    pathOf(log),
+    maxBytes,
+    { clock: systemClock, log: silentLog },
+    () => undefined,
+  )
   tails.push(tail)
   return tail
 }
@@ -181,7 +186,9 @@ test('the logs of former services are deleted a week after their last line', () 
 
 test('the end of a service that has written millions of lines does not block the agent, and its last line is reported', () => {
   const reported: string[] = []
-  const tail = new LogTail(pathOf('web'), 2 ** 24, systemClock, silentLog, line => reported.push(line))
+  const tail = new LogTail(pathOf('web'), 2 ** 24, { clock: systemClock, log: silentLog }, line =>
+    reported.push(line),
+  )
   tails.push(tail)
   appendFileSync(pathOf('web'), `${'\n'.repeat(5_000_000)}last`)
   tail.finish()

@@ -1,8 +1,9 @@
-import { readdirSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, statSync, truncateSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasCode } from '../../base/index.ts'
 import { type StoredLine, LogReader } from './log-reader.ts'
-import { deleteLog } from './log-tail.ts'
+import { deleteLog, type KeptLines, timesPath } from './log-tail.ts'
+import { LogTimes } from './log-times.ts'
 
 /** The log with HAProxy's standard output. No service can have this name. */
 export const ACCESS_LOG = 'access'
@@ -72,19 +73,47 @@ const KEEP_MS = 7 * 24 * 3_600_000
 /** A deployment can give each version of a service a name of its own. */
 const GONE_LOGS_MAX = 20
 
-/** Deletes the logs of services that are gone: after a week, or if there are too many. */
+/**
+ * Deletes the logs of services that are gone: after a week, or if there are too many. Logs with lines that a sink
+ * lacks stay. Together they have the limit of one log; above it, the older ones are emptied.
+ */
 export function deleteOldLogs(
   directory: string,
   isInUse: (service: string) => boolean,
   nowMs: number,
+  keptLines?: KeptLines,
 ): void {
   const gone = logNames(directory).filter(log => !isInUse(serviceOf(log)))
   const aged = gone.map(log => {
     const path = join(directory, `${log}${SUFFIX}`)
     return { path, ageMs: nowMs - statSync(path).mtimeMs }
   })
-  for (const [index, { path, ageMs }] of aged.sort((a, b) => a.ageMs - b.ageMs).entries())
-    if (ageMs > KEEP_MS || index >= GONE_LOGS_MAX) deleteLog(path)
+  let keptBytes = 0
+  for (const [index, { path, ageMs }] of aged.sort((a, b) => a.ageMs - b.ageMs).entries()) {
+    if (ageMs <= KEEP_MS && index < GONE_LOGS_MAX) continue
+    const unshipped = unshippedOf(path, keptLines)
+    if (unshipped === undefined) deleteLog(path)
+    else if ((keptBytes += unshipped.bytes) > unshipped.bytesMax) deleteLines(path)
+  }
+}
+
+/** Returns undefined if no sink lacks a line. */
+function unshippedOf(path: string, keptLines: KeptLines | undefined) {
+  if (keptLines === undefined || !existsSync(timesPath(path))) return undefined
+  using reader = new LogReader(path)
+  const kept = keptLines(path, reader.generation)
+  if (kept === undefined || kept.from >= reader.end) return undefined
+  return { bytes: reader.end - Math.max(kept.from, reader.begin), bytesMax: kept.bytesMax }
+}
+
+/** Frees the space of a log, but keeps its length. So a sink learns the size of the gap. */
+function deleteLines(path: string): void {
+  const { size, atime, mtime } = statSync(path)
+  truncateSync(path, 0)
+  truncateSync(path, size)
+  utimesSync(path, atime, mtime)
+  using times = new LogTimes(timesPath(path), 'r+')
+  times.removeBefore(times.end)
 }
 
 class OpenLogs implements Disposable {

@@ -1,7 +1,7 @@
 import { rename, rm, writeFile } from 'node:fs/promises'
 import { readRegularFile } from '../../base/index.ts'
 
-const POSITION_BYTES_MAX = 1_000
+const POSITION_BYTES_MAX = 2 ** 20
 
 /** Returns undefined if no position was saved, or if the file cannot be read. */
 export function readPosition(path: string): Promise<string | undefined> {

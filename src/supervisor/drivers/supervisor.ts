@@ -49,6 +49,8 @@ export interface SupervisorConfig {
   readonly dockerSocket?: string
 }
 
+type SupervisorDeps = Deps & Pick<RuntimeDeps, 'keptLines'>
+
 const CLEANUP_MS = 3_600_000
 const PULL_RETRY_MS = 5_000
 const NO_IMAGE = 'the old instance keeps running, because there is no image for a new one; trying again'
@@ -63,7 +65,7 @@ const LOCK_WAIT_MS = 2000
  */
 export async function startSupervisor(
   config: SupervisorConfig,
-  deps: Deps,
+  deps: SupervisorDeps,
   signal?: AbortSignal,
 ): Promise<Supervisor> {
   const { stateDir } = config
@@ -95,7 +97,7 @@ interface StopOptions {
  */
 export class Supervisor implements AsyncDisposable {
   readonly #config: SupervisorConfig
-  readonly #deps: Deps
+  readonly #deps: SupervisorDeps
   readonly #lock: FileLock
   /** The lists of `setServices`. */
   readonly #configured = new Map<Owner, readonly ServiceSpec[]>()
@@ -129,7 +131,7 @@ export class Supervisor implements AsyncDisposable {
   /** Aborted when this supervisor ends. */
   readonly #ended = new AbortController()
 
-  constructor(config: SupervisorConfig, deps: Deps, lock: FileLock) {
+  constructor(config: SupervisorConfig, deps: SupervisorDeps, lock: FileLock) {
     this.#config = config
     this.#deps = deps
     this.#lock = lock
@@ -683,7 +685,8 @@ export class Supervisor implements AsyncDisposable {
       try {
         const specs = [...this.#services.values()].map(({ spec }) => spec)
         const names = new Set(specs.flatMap(({ name, stdoutLog }) => [name, stdoutLog?.name]))
-        deleteOldLogs(this.#config.stateDir, name => names.has(name), this.#deps.clock.wallMs())
+        const { clock, keptLines } = this.#deps
+        deleteOldLogs(this.#config.stateDir, name => names.has(name), clock.wallMs(), keptLines)
       } catch (failure) {
         this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot delete the logs of former services')
       }

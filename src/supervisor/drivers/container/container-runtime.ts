@@ -97,9 +97,7 @@ export class ContainerRuntime implements Runtime {
     this.#events = events
     this.#recordFile = new RecordFile(paths.record, deps)
     this.#output = new ContainerLog(engine, paths.log, paths.engineTime, deps.log)
-    this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps.clock, deps.log, line =>
-      events.output(line),
-    )
+    this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps, line => events.output(line))
   }
 
   async find(): Promise<FoundInstance | undefined> {

@@ -68,12 +68,10 @@ export class ProcessRuntime implements Runtime {
     this.#deps = deps
     this.#events = events
     this.#recordFile = new RecordFile(paths.record, deps)
-    this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps.clock, deps.log, line =>
-      events.output(line),
-    )
+    this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps, line => events.output(line))
     if (spec.stdoutLog === undefined) return
     const { maxBytes } = spec.stdoutLog
-    this.#stdoutTail = new LogTail(stdoutPath(spec, paths), maxBytes, deps.clock, deps.log)
+    this.#stdoutTail = new LogTail(stdoutPath(spec, paths), maxBytes, deps)
   }
 
   async find(): Promise<FoundInstance | undefined> {
@@ -152,6 +150,7 @@ export class ProcessRuntime implements Runtime {
     this.#child?.removeAllListeners('exit').unref()
     await this.#recordFile.close()
     this.#tail.close() // the log stays for `muster logs`
+    this.#stdoutTail?.finish() // it is not watched, so its last lines have no time yet
     this.#stdoutTail?.close()
     this.#killLeftovers()
     if (!remove) return

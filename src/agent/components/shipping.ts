@@ -1,0 +1,91 @@
+import { componentLog, isMainOfContainer } from '../../base/index.ts'
+import type { AgentConfig } from '../../config/index.ts'
+import type { KeptLines, SinkStatus } from '../../logs/index.ts'
+import type { HostLogs, Shipper } from '../../shipping/index.ts'
+import type { Balancing } from '../balancer/balancing.ts'
+import { hostLogsOf } from '../services/logs.ts'
+import type { HostContext, NodeContext } from './context.ts'
+
+/** The time for the last lines. A host keeps the rest for its next agent, but a container may be removed. */
+const LAST_LINES_MS_MAX = { host: 5_000, container: 30_000 }
+/** Docker kills a container so long after SIGTERM, unless it is told another time. */
+const DOCKER_STOP_MS = 10_000
+
+/**
+ * Prepares `log.ship`. This comes before the services, so that no line is deleted that a sink lacks.
+ * And so it ends after them, and after the journal.
+ */
+export async function prepareShipping(host: HostContext): Promise<Shipping> {
+  const shipping = new Shipping(host)
+  host.scope.defer(() => shipping.end())
+  await shipping.configure(host.config.log)
+  return shipping
+}
+
+/** Ships the logs of this host. Until `log.ship` has a sink, it loads nothing and does no work. */
+export class Shipping {
+  readonly #host: HostContext
+  #shipper: Shipper | undefined
+  #logs: HostLogs | undefined
+  #stopBeganMs: number | undefined
+  #isStopped = false
+
+  constructor(host: HostContext) {
+    this.#host = host
+  }
+
+  readonly keptLines: KeptLines = (path, generation) => this.#shipper?.keptLines(path, generation)
+
+  /** Returns how each sink of `log.ship` is doing. */
+  status(): SinkStatus[] {
+    return this.#shipper?.status() ?? []
+  }
+
+  async configure(settings: AgentConfig['log']): Promise<void> {
+    const hasSink = Object.values(settings.ship).some(sink => sink !== undefined)
+    if (this.#shipper === undefined && hasSink) {
+      const { config, clock, random, log } = this.#host
+      const { Shipper } = await import('../../shipping/index.ts')
+      const ownLog = Object.assign(componentLog(log, 'shipping'), { onOwnLine: log.onOwnLine })
+      this.#shipper = new Shipper(config.state_dir, { clock, random, log: ownLog })
+      if (this.#logs !== undefined) await this.#shipper.start(this.#logs)
+    }
+    await this.#shipper?.configure(settings)
+  }
+
+  /** Begins to send. Call it after all components that can delay a stop, so that it hears of a stop first. */
+  async start(node: NodeContext, balancing: Balancing | undefined): Promise<void> {
+    const { components, clock, supervisor, journal } = node
+    components.add({
+      prepareToLeave: () => void (this.#stopBeganMs = clock.nowMs()),
+      stop: how => void (this.#isStopped = how === 'stop'),
+    })
+    this.#logs = {
+      node: node.node,
+      journal,
+      ...hostLogsOf({ supervisor, balancer: balancing?.balancer }),
+    }
+    await this.#shipper?.start(this.#logs)
+  }
+
+  async end(): Promise<void> {
+    if (!this.#isStopped) return await this.#shipper?.stop()
+    const { clock, config } = this.#host
+    const elapsedMs = clock.nowMs() - (this.#stopBeganMs ?? clock.nowMs())
+    await this.#shipper?.stop(lastLinesMs(elapsedMs, config.stop_timeout, isMainOfContainer()))
+  }
+}
+
+/** Returns the time for the last lines. The last twentieth of the whole stop is kept for the end of the process. */
+export function lastLinesMs(
+  elapsedMs: number,
+  stopMsMax: number | undefined,
+  isContainer: boolean,
+): number {
+  // A container that still runs after Docker's default has been given more time.
+  const dockerMs = elapsedMs < DOCKER_STOP_MS ? DOCKER_STOP_MS : undefined
+  const limitMs = stopMsMax ?? (isContainer ? dockerMs : undefined)
+  if (limitMs === undefined) return LAST_LINES_MS_MAX.host
+  const restMs = Math.max(limitMs * 0.95 - elapsedMs, limitMs * 0.02)
+  return Math.min(restMs, LAST_LINES_MS_MAX[isContainer ? 'container' : 'host'])
+}

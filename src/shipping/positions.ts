@@ -1,0 +1,33 @@
+/** The place up to which a log was read. In the history, `offset` is the index of the last record. */
+export interface Position {
+  readonly generation: string
+  readonly offset: number
+}
+
+/** By the name of the log. A log that is missing here is read from offset 0. */
+export type Positions = ReadonlyMap<string, Position>
+
+/** The names of the two logs that belong to no service. No service has a dot in its name. */
+export const AGENT_LOG = 'muster.agent'
+export const HISTORY = 'muster.history'
+
+/** Writes one line for each log: `web 8f3k2j9x0a1b2c 1200`. */
+export function formatPositions(positions: Positions): string {
+  const lines = [...positions].map(
+    ([log, { generation, offset }]) => `${log} ${generation} ${offset}\n`,
+  )
+  return lines.sort().join('')
+}
+
+/** Skips damaged lines. Their logs are sent again. */
+export function parsePositions(text: string): Map<string, Position> {
+  const lines = [...text.matchAll(/^(.+) (\w+) (\d{1,15})\n/gm)]
+  return new Map(
+    lines.map(([, log = '', generation = '', offset]) => [log, { generation, offset: Number(offset) }]),
+  )
+}
+
+/** Returns the offset at which a log of this generation continues. */
+export function offsetIn(generation: string, position: Position | undefined): number {
+  return position?.generation === generation ? position.offset : 0
+}
