@@ -10,6 +10,8 @@ import type { Sinks } from './sinks.ts'
 /** The sinks that `log.ship` can name. Each is loaded only if it is used. */
 export const SINKS: Sinks = {
   syslog: async () => (await import('./drivers/sinks/syslog-server.ts')).syslogServerSink,
+  elasticsearch: async () => (await import('./drivers/sinks/elasticsearch.ts')).elasticsearchSink,
+  otlp: async () => (await import('./drivers/sinks/otlp.ts')).otlpSink,
   file: async () => (await import('./drivers/sinks/json-file.ts')).jsonFileSink,
 }
 

@@ -38,6 +38,48 @@ function sink<T extends z.ZodRawShape>(more: T) {
     .optional()
 }
 
+const httpUrl = url.regex(
+  /^https?:\/\/[^\s/?#]+(\/[^\s?#]*)?$/,
+  'takes a URL with http:// or https://, and without a query',
+)
+
+const headerName = line
+  .regex(/^[\w-]{1,100}$/, "a header's name is letters, digits, - and _")
+  .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets')
+
+/** Like `sink`, for HTTP with a login and TLS. */
+function httpSink<T extends z.ZodRawShape>(more: T) {
+  const map = settings({
+    url: httpUrl.describe('Where the lines go.'),
+    ...more,
+    ...login,
+    ...tls,
+  }).check(({ value, issues }) => void issues.push(...httpConflicts(value)))
+  return z
+    .union(
+      [httpUrl.transform(given => map.parse({ url: given })), map],
+      'takes a URL, or a map with url',
+    )
+    .optional()
+}
+
+function httpConflicts(given: Readonly<Record<string, unknown>>) {
+  const has = (key: string) => given[key] !== undefined
+  const needs = (key: string, other: string) =>
+    has(key) && !has(other) ? [conflict([key], `needs ${other}`)] : []
+  const [first, ...more] = ['password_file', 'api_key_file', 'token_file'].filter(has)
+  const unused = String(given['url']).startsWith('http://') ? Object.keys(tls).filter(has) : []
+  return [
+    ...needs('user', 'password_file'),
+    ...needs('password_file', 'user'),
+    ...needs('cert_file', 'key_file'),
+    ...needs('key_file', 'cert_file'),
+    ...needs('token_header', 'token_file'),
+    ...more.map(key => conflict([key], `cannot be used together with ${first}`)),
+    ...unused.map(key => conflict([key], 'needs a url with https://')),
+  ]
+}
+
 const fileSettings = settings({
   path: path.describe('The file.'),
   max_bytes: z
@@ -48,13 +90,30 @@ const fileSettings = settings({
 })
 
 export const ship = section({
-  elasticsearch: sink({ ...login, ...tls }).describe(
-    'Elasticsearch or OpenSearch, such as `https://logs.example.org:9200`.',
-  ),
+  elasticsearch: httpSink({
+    index: line
+      .regex(
+        /^[a-z0-9]([a-z0-9._-]|%[Ymd]){0,199}$/,
+        'takes small letters, digits, . _ - and %Y, %m, %d, and begins with a letter or digit',
+      )
+      .default('muster-%Y.%m.%d')
+      .describe(
+        'The index, alias or data stream. `%Y`, `%m` and `%d` are the date of the line, in UTC.',
+      ),
+    api_key_file: path.optional().describe('A file with an API key. It is read for each request.'),
+  }).describe('Elasticsearch or OpenSearch, such as `https://logs.example.org:9200`.'),
 
-  otlp: sink({ ...login, ...tls }).describe(
-    'A receiver of OpenTelemetry over HTTP, such as `http://collector:4318`.',
-  ),
+  otlp: httpSink({
+    headers: z
+      .record(headerName, line.regex(/^[ -~]*$/, 'takes ASCII'), 'takes a map from names to texts')
+      .optional()
+      .describe("More headers, such as Loki's `X-Scope-OrgID`. Put secrets into `token_file`."),
+    token_header: headerName
+      .optional()
+      .describe(
+        'The header for the token, such as `api-key`. Default: `Authorization`, with `Bearer`.',
+      ),
+  }).describe('A receiver of OpenTelemetry over HTTP, such as `http://collector:4318`.'),
 
   syslog: sink(tls)
     .check(({ value, issues }) => {

@@ -10,5 +10,5 @@ type SinkName = 'elasticsearch' | 'otlp' | 'syslog' | 'file'
 
 /** The import of each sink of `log.ship`. */
 export type Sinks = {
-  readonly [Name in SinkName]?: () => Promise<CreateSink<NonNullable<ShipSettings[Name]>>>
+  readonly [Name in SinkName]: () => Promise<CreateSink<NonNullable<ShipSettings[Name]>>>
 }

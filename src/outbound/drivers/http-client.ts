@@ -23,7 +23,7 @@ export interface HttpRequest {
   /** Begins with a slash. The caller encodes the names in it. */
   readonly path: string
   readonly query?: Readonly<Record<string, string | number | readonly string[] | undefined>>
-  /** Is sent as JSON. A `Buffer` is JSON already. */
+  /** Is sent as JSON. A `Buffer` is sent as it is. */
   readonly body?: unknown
   /** With names in lower case. */
   readonly headers?: Readonly<Record<string, string>>
@@ -32,17 +32,26 @@ export interface HttpRequest {
   readonly signal: AbortSignal
 }
 
+export interface HttpAnswer<T> {
+  readonly value: T
+  readonly text: string
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+}
+
 /** The server has answered with a status of 300 or more. Redirects are not followed, because of the token. */
 export class StatusError extends Error {
   readonly status: number
   /** The first bytes of the body. */
   readonly body: string
+  readonly headers: IncomingHttpHeaders
 
-  constructor(endpoint: string, status: number, body: string) {
+  constructor(endpoint: string, status: number, body: string, headers: IncomingHttpHeaders) {
     const words = quoteLine(messageIn(body))
     super(`${endpoint} answers ${status}${words === undefined ? '' : `: ${words}`}`)
     this.status = status
     this.body = body
+    this.headers = headers
   }
 }
 
@@ -62,16 +71,18 @@ export class HttpClient {
   }
 
   /** Sends a request, and checks its JSON. An empty body is `undefined`. @throws StatusError, or an Error */
-  async ask<T>(
-    request: HttpRequest,
-    schema: z.ZodType<T>,
-  ): Promise<{ readonly value: T; readonly text: string; readonly headers: IncomingHttpHeaders }> {
+  async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpAnswer<T>> {
     using exchange = await this.#open(request)
     try {
       const { answer, endpoint } = exchange
       const { text, isWhole } = await readUpTo(answer, ANSWER_BYTES_MAX)
       if (!isWhole) throw tooLong(endpoint)
-      return { value: parse(text, schema, endpoint), text, headers: answer.headers }
+      return {
+        value: parse(text, schema, endpoint),
+        text,
+        status: answer.statusCode ?? 0,
+        headers: answer.headers,
+      }
     } catch (failure) {
       throw exchange.failed(failure)
     }
@@ -164,8 +175,10 @@ export class HttpClient {
       })
       answer.on('error', () => undefined) // the reader gets the error, too
       const { statusCode = 0 } = answer
-      if (statusCode >= 300)
-        throw new StatusError(endpoint, statusCode, (await readUpTo(answer, ERROR_BYTES_MAX)).text)
+      if (statusCode >= 300) {
+        const { text } = await readUpTo(answer, ERROR_BYTES_MAX)
+        throw new StatusError(endpoint, statusCode, text, answer.headers)
+      }
       return { answer, endpoint, failed, [Symbol.dispose]: close }
     } catch (failure) {
       close()
@@ -244,11 +257,11 @@ function itemsIn(json: unknown, levels = 3): number {
   return values.reduce<number>((max, value) => Math.max(max, itemsIn(value, levels - 1)), values.length)
 }
 
-/** Kubernetes, Docker and etcd put their words into JSON. */
+/** Kubernetes, Docker, etcd and Elasticsearch put their words into JSON. */
 function messageIn(body: string): string {
   try {
-    const { message, error } = JSON.parse(body) as { message?: unknown; error?: unknown }
-    return [message, error].find(words => typeof words === 'string') ?? body
+    const { message, error } = JSON.parse(body) as { message?: unknown; error?: { reason?: unknown } }
+    return [message, error, error?.reason].find(words => typeof words === 'string') ?? body
   } catch {
     return body
   }

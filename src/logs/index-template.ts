@@ -1,0 +1,71 @@
+/** The names of the indices in Elasticsearch, and the types of their fields. */
+
+/** A longer value stays in the record, but cannot be searched. */
+const keyword = { type: 'keyword', ignore_above: 1_024 }
+const long = { type: 'long' }
+const fields = (properties: object) => ({ properties })
+
+/** Has each field of `toEcs`. */
+const MAPPINGS = {
+  dynamic: false,
+  properties: {
+    '@timestamp': { type: 'date' },
+    message: { type: 'text', norms: false },
+    host: fields({ name: keyword }),
+    service: fields({ name: keyword, node: fields({ name: keyword }) }),
+    log: fields({ offset: long, level: keyword }),
+    event: fields({
+      id: keyword,
+      dataset: keyword,
+      duration: long,
+      action: keyword,
+      sequence: long,
+      original: { type: 'keyword', index: false, doc_values: false },
+    }),
+    client: fields({ ip: { type: 'ip', ignore_malformed: true } }),
+    http: fields({
+      request: fields({ id: keyword, method: keyword }),
+      response: fields({ status_code: long }),
+    }),
+    url: fields({ domain: keyword, path: keyword }),
+    muster: fields({
+      pool: keyword,
+      server: keyword,
+      address: keyword,
+      ending: keyword,
+      lost_bytes: long,
+    }),
+  },
+}
+
+/**
+ * Returns the index of a line. An `_id` is unique only in one index, so the date is that of the line, in UTC.
+ * @param index the setting, such as `muster-%Y.%m.%d`
+ */
+export function indexAt(index: string, atMs: number): string {
+  const [year = '', month = '', day = ''] = new Date(atMs).toISOString().split(/[-T]/)
+  return index.replaceAll('%Y', year).replaceAll('%m', month).replaceAll('%d', day)
+}
+
+/**
+ * Returns the template for the setting `index`. It has the lowest priority, so each other template wins. The year
+ * is `2*`, because `logs-*` would also match the indices of other programs.
+ */
+export function indexTemplate(index: string) {
+  const pattern = index.replaceAll('%Y', '2*').replaceAll(/%[md]/g, '*')
+  return {
+    name: index.replace(/[-_.]*%.*/, ''),
+    body: { index_patterns: [pattern], priority: 0, template: { mappings: MAPPINGS } },
+  }
+}
+
+/** Tells whether a template's pattern matches an index. `*` is the only special character. */
+export function matchesIndex(pattern: string, index: string): boolean {
+  const [first = '', ...parts] = pattern.split('*')
+  const last = parts.pop()
+  if (last === undefined) return pattern === index
+  let end = index.startsWith(first) ? first.length : Infinity
+  for (const part of parts)
+    end = index.includes(part, end) ? index.indexOf(part, end) + part.length : Infinity
+  return end + last.length <= index.length && index.endsWith(last)
+}

@@ -1,0 +1,50 @@
+/** A service that writes numbered lines, as many as a test allows. It goes on while its agent is dead. */
+import { renameSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { linesOf, type Tier } from '../../lab/harness/tier.ts'
+import { until } from '../../lab/harness/wait.ts'
+
+const PROGRAM = `
+const fs = require('node:fs')
+const [name, file, linesPerTick] = process.argv.slice(1)
+let written = 0
+setInterval(() => {
+  const last = Math.min(Number(fs.readFileSync(file, 'utf8')), written + Number(linesPerTick))
+  if (written === last) return
+  while (written < last) fs.writeSync(1, name + ' line ' + ++written + '\\n')
+  fs.appendFileSync(file + '.written', written + '\\n')
+}, 20)`
+
+/** Its lines are `NAME line 1`, `NAME line 2` and so on. */
+export class LineWriter {
+  readonly name: string
+  readonly command: readonly string[]
+  readonly #file: string
+  #allowed = 0
+
+  /** @param linesPerSecond at least 50 */
+  constructor(tier: Tier, name: string, linesPerSecond: number) {
+    this.name = name
+    this.#file = join(tier.directory, `${name}.allowed`)
+    this.command = [process.execPath, '-e', PROGRAM, name, this.#file, String(linesPerSecond / 50)]
+    this.allow(0)
+  }
+
+  /** All lines that are allowed so far. */
+  get lines(): string[] {
+    return Array.from({ length: this.#allowed }, (_, i) => `${this.name} line ${i + 1}`)
+  }
+
+  /** Lets the service write `count` more lines. */
+  allow(count: number): void {
+    this.#allowed += count
+    writeFileSync(`${this.#file}.new`, String(this.#allowed))
+    renameSync(`${this.#file}.new`, this.#file)
+  }
+
+  /** Like `allow`, and waits until the lines are in the log. */
+  async write(count: number): Promise<void> {
+    this.allow(count)
+    await until(() => Number(linesOf(`${this.#file}.written`).at(-1)) === this.#allowed)
+  }
+}
