@@ -34,6 +34,7 @@ export class Agent {
   #failure: ServiceReason | undefined
   /** Aborted by a second call of `stop`. Then all services are killed. */
   readonly #forceStop = new AbortController()
+  readonly forcedStop = this.#forceStop.signal
 
   constructor(parts: AgentParts) {
     this.#parts = parts

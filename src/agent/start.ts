@@ -125,7 +125,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   components.openApi(node)
 
   // Work in the background.
-  await shipping.start(node, balancing)
+  await shipping.start(node, agent, balancing)
   joinRing(node, agent, balancing)
   replaceOutdatedServices(node, services)
   renewCertificates(node, balancer, configuring)

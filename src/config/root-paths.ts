@@ -119,17 +119,19 @@ function agentPaths(
     ['state_dir', state_dir],
     ['run_dir', run_dir],
     ['acme.ca', acme.ca],
-    ...providerPaths(config.providers),
+    ...filesIn('providers', config.providers),
+    ...filesIn('log.ship', config.log.ship),
+    ['log.ship.file', config.log.ship.file?.path],
     ...(balancer === undefined ? [] : haproxyPaths(balancer)),
   ]
 }
 
-/** Root sends a token to a registry. With a link in its place, or another kubeconfig, he would send any file. */
-function providerPaths(providers: CompleteSettings['providers']): RootPath[] {
-  return Object.entries(providers).flatMap(([name, settings]) =>
-    Object.entries<unknown>(settings ?? {})
+/** Root sends a token to a registry or a sink. With a link in its place, or another kubeconfig, he would send any file. */
+function filesIn(section: string, servers: Readonly<Record<string, object | undefined>>): RootPath[] {
+  return Object.entries(servers).flatMap(([name, settings]) =>
+    Object.entries(settings ?? {})
       .filter(([key]) => key === 'kubeconfig' || key.endsWith('_file'))
-      .map(([key, path]): RootPath => [`providers.${name}.${key}`, path as string]),
+      .map(([key, path]): RootPath => [`${section}.${name}.${key}`, path as string]),
   )
 }
 

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../lab/simulator/index.ts'
+import { seededRandom } from '../base/index.ts'
 import { copyLog, type LogCopy } from './copy-log.ts'
 import { MemoryLog } from './memory-log.ts'
 import type { LogSink } from './sink.ts'
@@ -76,4 +77,27 @@ test('a log in memory drops lines when a mebibyte is waiting, until the sink has
   expect([add(line), add(line), add(line)]).toEqual([true, true, false])
   await pass(1_000)
   expect(add(line)).toBe(true)
+})
+
+test('after a failure the same page is sent again, after pauses that grow and differ', async () => {
+  const clock = new VirtualClock()
+  const source = new MemoryLog()
+  const attempts: { atMs: number; count: number }[] = []
+  const write: LogSink['write'] = lines => {
+    attempts.push({ atMs: clock.nowMs(), count: lines.length })
+    source.add({ atMs: 0, text: 'later' })
+    return Promise.reject(new Error('down'))
+  }
+  source.add({ atMs: 0, text: 'first' })
+  const copy = { source, sink: () => ({ name: 'test', write }), after: '', random: seededRandom(1) }
+  void copyLog(copy, clock, new AbortController().signal)
+  while (attempts.length < 10) {
+    await new Promise(setImmediate)
+    clock.advance(50)
+  }
+  const pauses = attempts.slice(1).map(({ atMs }, index) => atMs - (attempts[index]?.atMs ?? 0))
+  expect(new Set(attempts.map(({ count }) => count))).toEqual(new Set([1]))
+  expect(pauses[0]).toBeLessThanOrEqual(550)
+  for (const ms of pauses.slice(4)) expect(ms).toSatisfy(pause => pause >= 2_500 && pause <= 5_050)
+  expect(new Set(pauses.slice(4)).size).toBeGreaterThan(2)
 })

@@ -18,8 +18,8 @@ export interface LogCopy<Line extends LogLine = LogLine> {
   readonly random?: Random
   /** The time for one write. Default: 10 s. */
   readonly writeMsMax?: number
-  /** The time for the remaining lines. Asked at the stop. Default: 1 s. */
-  readonly lastLinesMs?: () => number
+  /** Ends the time for the remaining lines after the stop. Default: they get a second. */
+  readonly timeUp?: AbortSignal
 }
 
 export type Attempt =
@@ -31,13 +31,13 @@ const POLL_MS = 250
 const RETRY_MS = { min: 500, max: 5_000 }
 const WRITE_MS_MAX = 10_000
 const LAST_LINES_MS = 1_000
-/** After the stop, a sink that is down gets so many attempts. */
-const LAST_ATTEMPTS = 3
+/** After the stop, a sink that is down gets so many attempts, in two seconds. */
+const LAST_ATTEMPTS = 8
 
 /**
  * Follows a log into a sink: reads a page, writes it, saves the position. After a failure the same page
  * is sent again, and the later lines stay in the log. Never rejects.
- * @param stop ends the copy. The remaining lines still get `lastLinesMs`
+ * @param stop ends the copy. The remaining lines still get some time, see `timeUp`
  */
 export async function copyLog<Line extends LogLine>(
   copy: LogCopy<Line>,
@@ -119,7 +119,7 @@ class PageCopier<Line extends LogLine> {
   }
 }
 
-type TimeLimits = Pick<LogCopy, 'writeMsMax' | 'lastLinesMs'>
+type TimeLimits = Pick<LogCopy, 'writeMsMax' | 'timeUp'>
 
 /** Limits the time of each write, and the time of all writes after the stop. */
 class Deadline implements Disposable {
@@ -135,6 +135,7 @@ class Deadline implements Disposable {
     this.#limits = limits
     this.#clock = clock
     this.#stop = stop
+    limits.timeUp?.addEventListener('abort', this.#end)
     if (stop.aborted) this.#onStop()
     else stop.addEventListener('abort', this.#onStop)
   }
@@ -159,14 +160,17 @@ class Deadline implements Disposable {
 
   [Symbol.dispose](): void {
     this.#stop.removeEventListener('abort', this.#onStop)
+    this.#limits.timeUp?.removeEventListener('abort', this.#end)
     this.#timer?.cancel()
   }
 
   readonly #onStop = () => {
-    this.#timer = this.#clock.after(this.#limits.lastLinesMs?.() ?? LAST_LINES_MS, () => {
-      this.#abortWrite()
-      this.#over.abort(lateError())
-    })
+    if (this.#limits.timeUp === undefined) this.#timer = this.#clock.after(LAST_LINES_MS, this.#end)
+  }
+
+  readonly #end = () => {
+    this.#abortWrite()
+    this.#over.abort(lateError())
   }
 
   #abortWrite(): void {

@@ -3,7 +3,7 @@
  *
  * `LogTail` follows the file that a service writes, and `readLogs` reads it page by page. `copyLog` is the
  * only loop that follows a log into a `LogSink`. It loses no line while the log still has it, and a service
- * never waits for a sink. A new sink is one file in `drivers/sinks/`.
+ * never waits for a sink. `shipping` makes the records for `log.ship`. A new sink is one file in `drivers/sinks/`.
  */
 import type { Sinks } from './sinks.ts'
 

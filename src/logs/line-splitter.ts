@@ -29,7 +29,8 @@ export class LineSplitter {
   skip(bytes: Buffer): void {
     const end = bytes.lastIndexOf(LF) + 1
     const unfinished = Buffer.concat([end === 0 ? this.#pending : Buffer.alloc(0), bytes.subarray(end)])
-    this.#pending = unfinished.length > LINE_BYTES_MAX ? Buffer.alloc(0) : unfinished
+    const isLong = unfinished.length > LINE_BYTES_MAX
+    this.#pending = unfinished.subarray(isLong ? characterStart(unfinished, unfinished.length - 1) : 0)
   }
 
   /** Returns the unfinished last line, if there is one. */

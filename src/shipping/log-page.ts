@@ -49,6 +49,7 @@ export function readPart(reader: LogReader, make: Records, query: PartQuery): Pa
     if (reader.end === 0) return { ...part(false), next: query.after } // the gap gets the time of the first line
     records.push(make.ofUnknownGap(0, reader.timeAt(0)))
   }
+  if (offset > reader.end) return part(false) // after a power failure, the times can be behind the lines
   for (const line of reader.after(offset)) {
     if (make.isOfService && group?.add(line) === true) continue
     if (group !== undefined) take(group)

@@ -7,8 +7,11 @@ const RECORD_BYTES_MAX = 64 * 1024
 /** A line joins a record only if it was written so soon after the line before. Each last line of a log waits so long. */
 const PAUSE_MS_MAX = { afterFirstLine: 300, inTrace: 2_000 }
 
-/** Java, Node and .NET. */
-const FRAME = /^\s+at \S|^Caused by: /
+/** Output that looks like an endless stack trace must not wait for 64 KiB. */
+const TRACE_MS_MAX = 10_000
+
+/** Java, Node, .NET and Ruby. */
+const FRAME = /^\s+at \S|^Caused by: |^\tfrom \S+:\d/
 const PYTHON = /^Traceback \(most recent call last\):$/
 const PYTHON_CHAIN =
   /^(During handling of the above exception|The above exception was the direct cause)/
@@ -47,6 +50,7 @@ export class LineGroup {
     const part = partAfter(this.#part, line.text)
     if (part === undefined || line.begin !== this.end || this.msSinceComplete(line.atMs) > 0)
       return false
+    if (line.atMs - this.first.atMs > TRACE_MS_MAX) return false
     // The pieces of a long line must not get a newline between them. A character has up to 4 bytes.
     if (this.#last.end - this.#last.begin > LINE_BYTES_MAX - 4) return false
     const bytes = (this.#bytes ?? Buffer.byteLength(this.#text)) + 1 + Buffer.byteLength(line.text)

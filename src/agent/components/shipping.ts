@@ -2,6 +2,7 @@ import { componentLog, isMainOfContainer } from '../../base/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import type { KeptLines, SinkStatus } from '../../logs/index.ts'
 import type { HostLogs, Shipper } from '../../shipping/index.ts'
+import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { hostLogsOf } from '../services/logs.ts'
 import type { HostContext, NodeContext } from './context.ts'
@@ -28,7 +29,8 @@ export class Shipping {
   #shipper: Shipper | undefined
   #logs: HostLogs | undefined
   #stopBeganMs: number | undefined
-  #isStopped = false
+  /** Set if the host stops, and not only the agent. */
+  #forcedStop: AbortSignal | undefined
 
   constructor(host: HostContext) {
     this.#host = host
@@ -54,11 +56,11 @@ export class Shipping {
   }
 
   /** Begins to send. Call it after all components that can delay a stop, so that it hears of a stop first. */
-  async start(node: NodeContext, balancing: Balancing | undefined): Promise<void> {
+  async start(node: NodeContext, agent: Agent, balancing: Balancing | undefined): Promise<void> {
     const { components, clock, supervisor, journal } = node
     components.add({
       prepareToLeave: () => void (this.#stopBeganMs = clock.nowMs()),
-      stop: how => void (this.#isStopped = how === 'stop'),
+      stop: how => void (this.#forcedStop = how === 'stop' ? agent.forcedStop : undefined),
     })
     this.#logs = {
       node: node.node,
@@ -69,10 +71,12 @@ export class Shipping {
   }
 
   async end(): Promise<void> {
-    if (!this.#isStopped) return await this.#shipper?.stop()
+    const hurry = this.#forcedStop
+    if (hurry === undefined) return await this.#shipper?.stop()
     const { clock, config } = this.#host
     const elapsedMs = clock.nowMs() - (this.#stopBeganMs ?? clock.nowMs())
-    await this.#shipper?.stop(lastLinesMs(elapsedMs, config.stop_timeout, isMainOfContainer()))
+    const msMax = lastLinesMs(elapsedMs, config.stop_timeout, isMainOfContainer())
+    await this.#shipper?.stop({ msMax, hurry })
   }
 }
 

@@ -73,7 +73,7 @@ export class LogReader implements Disposable {
   /** Returns the position of the first line since a time. */
   since(atMs: number): number {
     const index = this.#times.find(record => record.atMs < atMs)
-    return index === 0 ? 0 : this.#times.get(index - 1).offset
+    return this.#times.get(Math.max(0, index - 1)).offset
   }
 
   /** Reads the lines after a position. If the log has begun again meanwhile, reads all. */

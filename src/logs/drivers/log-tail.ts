@@ -23,6 +23,8 @@ const READ_BYTES_MAX = 256 * 1024
 const READ_LINES_MAX = 2_000
 /** At the end of a service, the agent reports this much at once. Then it skips to the last lines. */
 const FINISH = { linesMax: 100_000, bytesMax: 16 * 2 ** 20 }
+/** With so many unread bytes, the agent only records times. Else a service could fill the disk faster than lines are reported. */
+const FLOOD = { bytes: 32 * 2 ** 20, readBytesMax: 4 * 2 ** 20 }
 /** The file is watched and also polled, because inotify does not work on all file systems. */
 const POLL_MS = 250
 /** One to two steps of space are reserved after the end of the file. */
@@ -33,6 +35,8 @@ const COMPARED_BYTES = 64
 const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
 /** All logs are read with it, one after the other. */
 const BUFFER = Buffer.alloc(64 * 1024)
+const TOO_FAST =
+  'a service has written too fast; the agent does not copy all lines, but muster logs has them'
 const CANNOT_READ =
   'cannot read the log of a service, or cannot write next to it; trying again. The service can still write'
 
@@ -89,6 +93,8 @@ export class LogTail {
   #isClosed = false
   #hasFailed = false
   #isFinishing = false
+  /** True from a flood until all output is read. */
+  #hasSkipped = false
   /** True while the log is too large because a sink lacks its lines. */
   #isKept = false
   /** True from a truncation until the times have begun again. */
@@ -114,6 +120,9 @@ export class LogTail {
     this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
     this.#times = new LogTimes(timesPath(path), 'r+')
     this.#readOffset = Math.max(0, this.#times.end)
+    // After a power failure, a sink can have lines that the file has lost. New lines must not get their ids.
+    const shippedEnd = this.#keptLines?.(path, this.#times.generation)?.from ?? 0
+    if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd // looks like a truncation
     if (onLine !== undefined) this.#watch()
     this.#poll()
   }
@@ -148,10 +157,7 @@ export class LogTail {
 
   #skipTo(offset: number): void {
     const fields = { path: this.#path, bytes: offset - this.#readOffset }
-    this.#log.warn(
-      fields,
-      'a service has written too fast; the agent does not copy all lines, but muster logs has them',
-    )
+    this.#log.warn(fields, TOO_FAST)
     this.#splitter.flush()
     this.#readOffset = offset
     this.#lastBytes = Buffer.alloc(0)
@@ -213,7 +219,8 @@ export class LogTail {
   }
 
   #read(): boolean {
-    if (fstatSync(this.#fd).size < this.#readOffset || this.#haveLastBytesChanged()) {
+    const { size } = fstatSync(this.#fd)
+    if (size < this.#readOffset || this.#haveLastBytesChanged()) {
       for (const line of this.#splitter.flush()) this.#onLine?.(line)
       this.#readOffset = 0
       this.#isTruncated = true
@@ -221,11 +228,13 @@ export class LogTail {
       this.#reservedEnd = this.#holeBytes = 0
       this.#reserveAfter = -1
     }
-    const limit = this.#readOffset + Math.min(READ_BYTES_MAX, this.#maxBytes / 8)
+    const isFlood = () => size - this.#readOffset > FLOOD.bytes
+    const bytesMax = isFlood() ? FLOOD.readBytesMax : Math.min(READ_BYTES_MAX, this.#maxBytes / 8)
+    const limit = this.#readOffset + bytesMax
     const linesMax = this.#lineCount + READ_LINES_MAX
     while (this.#readOffset < limit && this.#lineCount < linesMax) {
       const bytes = readSync(this.#fd, BUFFER, 0, BUFFER.length, this.#readOffset)
-      if (bytes === 0) return false
+      if (bytes === 0) return (this.#hasSkipped = false)
       const dataOffset =
         BUFFER[0] === 0 ? skipHole(this.#fd, this.#readOffset, fstatSync(this.#fd).size) : 0
       if (dataOffset > this.#readOffset) {
@@ -237,6 +246,7 @@ export class LogTail {
       const chunk = BUFFER.subarray(0, bytes)
       this.#lastBytes = Buffer.from(chunk.subarray(-COMPARED_BYTES))
       if (this.#onLine === undefined) this.#splitter.skip(chunk)
+      else if (isFlood()) this.#skipFlood(chunk)
       else
         for (const line of this.#splitter.push(chunk)) {
           this.#onLine(line)
@@ -245,6 +255,12 @@ export class LogTail {
       if (this.#isClosed) return false // `onLine` called `close`
     }
     return true
+  }
+
+  #skipFlood(chunk: Buffer): void {
+    if (!this.#hasSkipped) this.#log.warn({ path: this.#path }, TOO_FAST)
+    this.#hasSkipped = true
+    this.#splitter.skip(chunk)
   }
 
   #haveLastBytesChanged(): boolean {
@@ -277,15 +293,26 @@ export class LogTail {
     if (bytesOnDisk <= this.#maxBytes * 0.75) return // the next check is a quarter later
     if (this.#canPunch && size < FILE_BYTES_MAX) return this.#deleteOlderHalf()
     if (size !== offset) return // unread lines would be lost
-    this.#isKept = this.#keptFrom() < this.#times.end && !this.#isOverKeptLimit()
+    this.#isKept = this.#mustWaitWithRewrite(size)
     if (this.#isKept) return
     if (size < FILE_BYTES_MAX) this.#rewriteNewest(size)
     else ftruncateSync(this.#fd, 0)
   }
 
+  /** A rewrite keeps only the newest lines. While a sink lacks older ones, the file may grow to the limit for those. */
+  #mustWaitWithRewrite(size: number): boolean {
+    const kept = this.#keptLines?.(this.#path, this.#times.generation)
+    if (kept === undefined || size - this.#times.begin > kept.bytesMax) return false
+    return Math.max(kept.from, this.#times.begin) < this.#rewriteBegin(size)
+  }
+
+  #rewriteBegin(size: number): number {
+    return this.#times.offsetFrom(size - Math.min(this.#maxBytes / 2, REWRITTEN_BYTES_MAX))
+  }
+
   /** Empties the file, and writes its newest lines again at their old place. */
   #rewriteNewest(size: number): void {
-    const begin = this.#times.offsetFrom(size - Math.min(this.#maxBytes / 2, REWRITTEN_BYTES_MAX))
+    const begin = this.#rewriteBegin(size)
     const newest = Buffer.alloc(size - begin)
     readSync(this.#fd, newest, 0, newest.length, begin)
     ftruncateSync(this.#fd, 0)
@@ -311,15 +338,9 @@ export class LogTail {
   #keptFrom(): number {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
     if (kept === undefined) return Number.POSITIVE_INFINITY
-    if (!this.#isOverKeptLimit()) return this.#times.offsetUpTo(kept.from)
-    return this.#times.offsetFrom(this.#times.end - (kept.bytesMax * 7) / 8)
-  }
-
-  #isOverKeptLimit(): boolean {
-    const kept = this.#keptLines?.(this.#path, this.#times.generation)
-    return (
-      kept !== undefined && this.#times.end - Math.max(kept.from, this.#times.begin) > kept.bytesMax
-    )
+    const { begin, end } = this.#times
+    if (end - Math.max(kept.from, begin) <= kept.bytesMax) return this.#times.offsetUpTo(kept.from)
+    return this.#times.offsetFrom(end - (kept.bytesMax * 7) / 8)
   }
 
   #punchHole(end: number): void {

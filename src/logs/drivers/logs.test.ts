@@ -11,6 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
+import { until } from '../../../lab/harness/wait.ts'
 import { silentLog, systemClock } from '../../base/index.ts'
 import { LogTail } from './log-tail.ts'
 import { deleteOldLogs, type LogPage, type LogQuery, readLogs } from './logs.ts'
@@ -194,4 +195,16 @@ test('the end of a service that has written millions of lines does not block the
   tail.finish()
   expect(reported.at(-1)).toBe('last')
   expect(reported.length).toBeLessThan(300_000)
+})
+
+test('a service that writes faster than the agent can copy its lines does not fill the disk', {
+  tags: 'long',
+}, async () => {
+  appendFileSync(pathOf('web'), `${'x'.repeat(99)}\n`.repeat(500_000))
+  let copiedCount = 0
+  const deps = { clock: systemClock, log: silentLog }
+  tails.push(new LogTail(pathOf('web'), 2 ** 24, deps, () => void copiedCount++))
+  await until(() => read({ last: 0 }).next.get('web') === 50_000_000)
+  expect(copiedCount).toBeLessThan(340_000)
+  await until(() => statSync(pathOf('web')).blocks * 512 <= 2 ** 24)
 })

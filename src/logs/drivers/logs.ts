@@ -116,6 +116,16 @@ function deleteLines(path: string): void {
   times.removeBefore(times.end)
 }
 
+/** A reader that was too slow gets a line in place of those that it has missed. */
+function* linesWithGap(reader: LogReader, position: number): Generator<StoredLine> {
+  const { begin } = reader
+  if (position < begin) {
+    const text = `(muster: ${begin - position} bytes of this log were deleted before they were read)`
+    yield { atMs: reader.timeAt(begin), text, begin, end: begin }
+  }
+  yield* reader.after(position)
+}
+
 class OpenLogs implements Disposable {
   readonly #readers = new Map<string, LogReader>()
 
@@ -130,7 +140,7 @@ class OpenLogs implements Disposable {
   }
 
   positionsFor({ after, sinceMs = 0, last }: LogQuery): Map<string, number> {
-    if (after !== undefined) return this.#map((_reader, log) => after.get(log) ?? 0)
+    if (after !== undefined) return this.#map((reader, log) => after.get(log) ?? reader.begin)
     if (last === undefined) return this.#map(reader => reader.since(sinceMs))
     const newest = [...this.#readers].flatMap(([log, reader]) =>
       reader.last(last).map(({ atMs, begin }) => ({ log, atMs, begin })),
@@ -144,7 +154,7 @@ class OpenLogs implements Disposable {
   /** Merges the lines of all logs by time. */
   *linesAfter(positions: LogPositions): Generator<ServiceLine> {
     const sources = [...this.#readers].map(([log, reader]) => {
-      const lines = reader.after(positions.get(log) ?? 0)
+      const lines = linesWithGap(reader, positions.get(log) ?? 0)
       return { log, lines, next: lines.next() }
     })
     for (;;) {

@@ -47,18 +47,16 @@ export class AllLogs implements LogSource<LogRecord> {
     const names = this.#files.names()
     const positions = new Map([...before].filter(([log]) => log === HISTORY || names.includes(log)))
     const parts = new Map(history === undefined ? [] : [[HISTORY, history]])
-    const bytesMax = Math.max(PART_BYTES_MIN, PAGE_BYTES / this.#busyCount)
+    const shareBytes = PAGE_BYTES / this.#busyCount
     const wallMs = this.isComplete ? undefined : this.#deps.clock.wallMs()
     const first = this.#turn++ % names.length // if the page gets full, another log is the first next time
     let bytes = 0
     for (const log of [...names.slice(first), ...names.slice(0, first)]) {
-      const query = { after: before.get(log), bytesMax: Math.min(bytesMax, PAGE_BYTES - bytes), wallMs }
+      // A quiet log gets a small part also in a full page, so it never waits for a busy one.
+      const roomBytes = Math.max(PART_BYTES_MIN, Math.min(shareBytes, PAGE_BYTES - bytes))
+      const query = { after: before.get(log), bytesMax: bytes < 2 * PAGE_BYTES ? roomBytes : 0, wallMs }
       const part = this.#use(log, reader =>
-        // A quiet log gets a small part also in a full page, so it never waits for a busy one.
-        readPart(reader, new Records(this.#host, log, reader.generation), {
-          ...query,
-          bytesMax: bytes < 2 * PAGE_BYTES ? Math.max(query.bytesMax, PART_BYTES_MIN) : 0,
-        }),
+        readPart(reader, new Records(this.#host, log, reader.generation), query),
       )
       if (part !== undefined) parts.set(log, part)
       bytes += part?.bytes ?? 0

@@ -5,7 +5,7 @@ import type { ShipSettings } from '../../logs/schema.ts'
 import type { HostLogs, OwnLog } from '../host-logs.ts'
 import { offsetIn } from '../positions.ts'
 import { LogFiles, OwnLogFile } from './log-files.ts'
-import { positionPath, SinkCopy } from './sink-copy.ts'
+import { type LastLines, positionPath, SinkCopy } from './sink-copy.ts'
 
 type SinkName = keyof typeof SINKS
 
@@ -14,8 +14,6 @@ interface Settings {
   readonly ship_max_bytes: number
 }
 
-/** The time for a page that is on its way when a sink changes, or at a handover. It would come twice otherwise. */
-const PAGE_MS = 250
 const NO_OWN_LOG = "cannot store the agent's own log, so it is not shipped. The other logs are shipped"
 const LINES_LEFT =
   'some lines are not shipped. They stay in state_dir, and the next agent that finds them there sends them'
@@ -64,16 +62,13 @@ export class Shipper {
     return [...this.#copies.values()].flatMap(copy => copy.status() ?? [])
   }
 
-  /** @param lastLinesMs the time for the remaining lines. Undefined: the services go on, and the next agent sends them */
-  stop(lastLinesMs?: number): Promise<void> {
+  /** @param lastLines undefined: the services go on, and the next agent sends their lines */
+  stop(lastLines?: LastLines): Promise<void> {
     this.#isEnded = true
     return this.#changes.run(async () => {
-      const isComplete = lastLinesMs !== undefined
       this.#ownLog?.flush()
-      await Promise.all(
-        [...this.#copies.values()].map(copy => copy.stop(lastLinesMs ?? PAGE_MS, { isComplete })),
-      )
-      const statuses = isComplete ? this.status() : []
+      await Promise.all([...this.#copies.values()].map(copy => copy.stop(lastLines)))
+      const statuses = lastLines === undefined ? [] : this.status()
       this.#closeOwnLog()
       for (const { sink, behindBytes: bytes, failure } of statuses)
         if (bytes === 0 && failure === undefined) this.#deps.log.info({ sink }, 'all lines are shipped')
@@ -104,13 +99,13 @@ export class Shipper {
     const json = JSON.stringify(settings)
     if (this.#host === undefined || this.#started.get(name) === json) return
     const create = (await SINKS[name]?.()) as CreateSink<object>
-    await copy.stop(PAGE_MS)
+    await copy.stop()
     copy.start(create(settings, this.#deps), this.#host)
     this.#started.set(name, json)
   }
 
   async #remove(name: SinkName): Promise<void> {
-    await this.#copies.get(name)?.stop(PAGE_MS)
+    await this.#copies.get(name)?.stop()
     this.#copies.delete(name)
     this.#started.delete(name)
     await rm(positionPath(this.#files, name), { force: true }).catch(() => undefined)

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { type Deps, messageOf } from '../../base/index.ts'
+import { type Deps, messageOf, type Timer } from '../../base/index.ts'
 import {
   copyLog,
   type LogRecord,
@@ -15,13 +15,23 @@ import { AllLogs } from './all-logs.ts'
 import type { LogFiles } from './log-files.ts'
 
 const WRITE_MS_MAX = 30_000
+/** The time for a page that is on its way when a sink changes, or at a handover. It would come twice otherwise. */
+const PAGE_MS = 250
 const CANNOT_SAVE =
   'cannot save how far logs are shipped; shipping continues, but the next agent will send some lines again'
+
+/** The time for the last lines, when the services have ended. */
+export interface LastLines {
+  readonly msMax: number
+  /** Cuts the time to that of one page. */
+  readonly hurry: AbortSignal
+}
 
 interface Run {
   readonly sink: LogSink<LogRecord>
   readonly health: SinkHealth
   readonly stop: AbortController
+  readonly timeUp: AbortController
   readonly ended: Promise<void>
 }
 
@@ -34,7 +44,6 @@ export class SinkCopy {
   readonly #deps: Deps
   #source: AllLogs | undefined
   #run: Run | undefined
-  #lastLinesMs = 0
   #canSave = true
 
   constructor(name: string, files: LogFiles, deps: Deps) {
@@ -64,7 +73,7 @@ export class SinkCopy {
   start(sink: LogSink<LogRecord>, host: HostLogs): void {
     const { clock, random } = this.#deps
     const health = new SinkHealth(this.#deps)
-    const stop = new AbortController()
+    const [stop, timeUp] = [new AbortController(), new AbortController()]
     const ended = copyLog(
       {
         source: (this.#source ??= new AllLogs(this.#files, host, this.#deps)),
@@ -74,20 +83,28 @@ export class SinkCopy {
         onAttempt: attempt => health.record(attempt),
         random,
         writeMsMax: WRITE_MS_MAX,
-        lastLinesMs: () => this.#lastLinesMs,
+        timeUp: timeUp.signal,
       },
       clock,
       stop.signal,
     )
-    this.#run = { sink, health, stop, ended: ended.finally(() => sink.close?.()) }
+    this.#run = { sink, health, stop, timeUp, ended: ended.finally(() => sink.close?.()) }
   }
 
-  /** @param options.isComplete the services have ended, so no line waits for the rest of a stack trace */
-  async stop(lastLinesMs: number, { isComplete = false } = {}): Promise<void> {
-    this.#lastLinesMs = lastLinesMs
-    if (this.#source !== undefined) this.#source.isComplete = isComplete
-    this.#run?.stop.abort()
-    await this.#run?.ended
+  /** Without `lastLines`, it only finishes the page that is on its way. */
+  async stop(lastLines?: LastLines): Promise<void> {
+    if (this.#run === undefined || this.#source === undefined) return
+    const { stop, timeUp, ended } = this.#run
+    const timers: Timer[] = []
+    const endAfter = (ms: number) => timers.push(this.#deps.clock.after(ms, () => timeUp.abort()))
+    const hurry = () => endAfter(PAGE_MS)
+    endAfter(lastLines === undefined || lastLines.hurry.aborted ? PAGE_MS : lastLines.msMax)
+    lastLines?.hurry.addEventListener('abort', hurry)
+    this.#source.isComplete = lastLines !== undefined
+    stop.abort()
+    await ended
+    lastLines?.hurry.removeEventListener('abort', hurry)
+    for (const timer of timers) timer.cancel()
   }
 
   /** Undefined before the start. */
