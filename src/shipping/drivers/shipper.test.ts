@@ -88,17 +88,10 @@ async function openHost() {
       await shipper?.stop(LAST_LINES)
     },
     write(log: string, output: string | Buffer, atMs?: number) {
-      const tail =
-        tails.get(log) ??
-        new LogTail(
-          pathOf(log),
-          shipper ? LOG_BYTES_MAX : 2 ** 26,
-          {
-            ...deps,
-            keptLines: shipper?.keptLines,
-          },
-          () => undefined,
-        )
+      // With `onLine`, space is reserved in the background, which changes the time of the file.
+      const onLine = shipper && (() => undefined)
+      const [maxBytes, keptLines] = [shipper ? LOG_BYTES_MAX : 2 ** 26, shipper?.keptLines]
+      const tail = tails.get(log) ?? new LogTail(pathOf(log), maxBytes, { ...deps, keptLines }, onLine)
       tails.set(log, tail)
       appendFileSync(pathOf(log), output)
       if (atMs !== undefined) utimesSync(pathOf(log), atMs / 1_000, atMs / 1_000)
@@ -163,8 +156,8 @@ test('a log that was emptied and has grown beyond its old end is shipped whole, 
 test('after a power failure has cut a log, new lines do not get the ids of the lost ones', async () => {
   const host = await openHost()
   await host.startAgent()
-  host.write('web', 'one\n', 1_000)
-  host.write('web', 'two\n', 9_000)
+  host.write('web', 'one\n')
+  host.write('web', 'two\n')
   await host.shipAll()
   await host.startAgent()
   truncateSync(host.pathOf('web'), 4)
@@ -178,9 +171,10 @@ test('after a power failure has cut a log, new lines do not get the ids of the l
 test('the log of a former service stays until it is shipped, or the sink is told its size', async () => {
   const host = await openHost()
   const { keptLines } = await host.startAgent(15_000)
-  host.write('older', outputOf(numbered(0, 100)), 1_000)
-  host.write('old', outputOf(numbered(0, 100)), 2_000)
-  const cleanUp = () => deleteOldLogs(host.services, () => false, Date.now(), keptLines)
+  host.write('older', outputOf(numbered(0, 100)))
+  host.write('old', outputOf(numbered(0, 100)))
+  const nextMonthMs = Date.now() + 30 * 24 * 3_600_000
+  const cleanUp = () => deleteOldLogs(host.services, () => false, nextMonthMs, keptLines)
   cleanUp()
   await host.shipAll()
   expect(host.shipped().flatMap(({ muster }) => muster?.lost_bytes ?? [])).toEqual([10_000])
