@@ -6,8 +6,8 @@ const INFORMATION = 6
 const LOCAL0 = 16
 /** By default, rsyslog cuts a message at 8,096 bytes. */
 const MESSAGE_BYTES_MAX = 8_000
-/** Room for ` part="100/100"` and the characters around it. */
-const PART_BYTES = 24
+/** Room for the name of the fields, ` part="100/100"`, and the characters around them. */
+const FRAME_BYTES = 40
 /** With these limits, the fields leave more than 1,000 bytes of each message for the text. */
 const FIELD_BYTES_MAX = 256
 const ID_BYTES_MAX = 512
@@ -43,14 +43,29 @@ export function piecesOf(text: string, bytesMax: number): string[] {
   return [...pieces, safe.slice(start)]
 }
 
-/** Returns the messages of RFC 5424 for a record. A long record has several, with `part="1/3"` and so on. */
-export function toSyslogMessages(record: LogRecord): string[] {
-  const head = `${headerOf(record)} [${FIELDS_NAME}${fieldsOf(record)}`
-  const pieces = piecesOf(record.text, MESSAGE_BYTES_MAX - PART_BYTES - Buffer.byteLength(head))
-  return pieces.map((piece, i) => {
-    const part = pieces.length === 1 ? '' : ` part="${i + 1}/${pieces.length}"`
-    return `${head}${part}] ${piece}`
-  })
+/** Returns the messages of RFC 5424. A long record has several, with `part="1/3"` and so on. */
+export function toSyslogMessages(records: readonly LogRecord[]): string[] {
+  const messages: string[] = []
+  let header = ''
+  let previous: LogRecord | undefined
+  for (const record of records) {
+    if (!hasSameHeader(record, previous)) header = headerOf(record)
+    previous = record
+    const fields = fieldsOf(record)
+    const textBytesMax = MESSAGE_BYTES_MAX - FRAME_BYTES - header.length - Buffer.byteLength(fields)
+    const pieces = piecesOf(record.text, textBytesMax)
+    for (const [i, piece] of pieces.entries()) {
+      const part = pieces.length === 1 ? '' : ` part="${i + 1}/${pieces.length}"`
+      messages.push(`${header} [${FIELDS_NAME}${fields}${part}] ${piece}`)
+    }
+  }
+  return messages
+}
+
+/** In a burst, most lines have the header of the line before. Making it again doubled the time for a message. */
+function hasSameHeader(a: LogRecord, b: LogRecord | undefined): boolean {
+  const isSameLog = a.host === b?.host && a.dataset === b.dataset && a.service === b.service
+  return isSameLog && a.instance === b.instance && a.atMs === b.atMs && a.severity === b.severity
 }
 
 function headerOf(record: LogRecord): string {
@@ -87,7 +102,9 @@ function fieldsOf({ id, request, event, lostBytes }: LogRecord): string {
 
 function field(name: string, value: string | number | undefined, bytesMax = FIELD_BYTES_MAX): string {
   if (value === undefined) return ''
-  const [start = ''] = piecesOf(String(value).replace(/[\t\n]/g, escapeControl), bytesMax)
+  const text = String(value)
+  if (text.length <= bytesMax && !/[^ !#-[^-~]/.test(text)) return ` ${name}="${text}"` // nothing to escape
+  const [start = ''] = piecesOf(text.replace(/[\t\n]/g, escapeControl), bytesMax)
   return ` ${name}="${start.replace(/["\\\]]/g, '\\$&')}"`
 }
 

@@ -35,7 +35,7 @@ export function syslogServerSink(
         connection?.close()
         connection = new Connection(await prepareConnect(server, settings), server, clock)
       }
-      await connection.send(records.flatMap(toSyslogMessages), signal)
+      await connection.send(toSyslogMessages(records), signal)
     },
     close: () => connection?.close(),
   }
