@@ -132,6 +132,7 @@ if [ "$1" = build ]; then
   build muster-haproxy --network host --target muster-haproxy "$files/clone"
   build muster-small --network host --target muster-small "$files/clone"
   build lab-scaler --network host --target scaler "$files/clone/examples/lab/scale"
+  build lab-logs --network host "$files/clone/examples/lab/logs"
   debian=$(size_of debian:bookworm-slim)
   muster=$(size_of muster)
   haproxy=$(($(size_of muster-haproxy) - muster))
@@ -325,6 +326,7 @@ compose down
 say 'starting examples/lab'
 forget_images
 sh test/package/example-lab.sh || { say 'examples/lab does NOT work, or requests were LOST' && exit 1; }
+sh test/package/example-lab-logs.sh || { say 'the logs of examples/lab do NOT reach rsyslog' && exit 1; }
 sh test/package/example-lab-second.sh || { say 'the second balancer of examples/lab does NOT work' && exit 1; }
 forget_images
 sh test/package/example-lab-scale.sh || { say 'examples/lab does NOT scale, or requests were LOST' && exit 1; }
