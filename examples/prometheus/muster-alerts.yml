@@ -43,3 +43,21 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.host }} ends in {{ $value | humanizeDuration }}.
           description: To see why it is not renewed, run `muster doctor` on {{ $labels.instance }}.
+
+      # Each balancer reports all hosts, so `max` makes one alert of them.
+      - alert: MusterLogsBehind
+        expr: max by (sink, host) (muster_log_sink_behind_seconds) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The log sink {{ $labels.sink }} is {{ $value | humanizeDuration }} behind on {{ $labels.host }}.
+          description: Users are not affected. To see why, run `muster doctor` on {{ $labels.host }}.
+
+      - alert: MusterLogsLost
+        expr: >-
+          max by (sink, host) (increase(muster_log_sink_lost_bytes_total[1h])) > 0
+          or max by (sink, host) (increase(muster_log_sink_rejected_records_total[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The log sink {{ $labels.sink }} lacks lines of {{ $labels.host }}.
+          description: They were deleted before it had them, or it has rejected them. Run `muster doctor` on {{ $labels.host }}.

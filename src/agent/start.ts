@@ -120,6 +120,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     drains,
     deploys,
     overview,
+    shipping,
   })
   await listenForRpc(node, agent)
   components.openApi(node)

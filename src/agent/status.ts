@@ -41,6 +41,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
       ? undefined
       : scaled.map(({ name, pool, release }) => ({ name, pool, hasRelease: release !== undefined }))
   const addresses = sources.addresses()
+  const sinks = sources.sinks()
   return {
     node,
     pid,
@@ -53,6 +54,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     findings,
     balancer,
     addresses: addresses.length === 0 ? undefined : addresses,
+    sinks: sinks.length === 0 ? undefined : sinks,
   }
 }
 

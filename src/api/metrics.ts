@@ -5,6 +5,7 @@ import type {
   ReportMoment,
   HealthReport,
   ScaleReport,
+  SinkReport,
   TrafficHistory,
 } from './answers/index.ts'
 
@@ -51,6 +52,7 @@ export function metricsText({ report, traffic }: ReportMoment, { totals }: Traff
     ...serverMetrics(report),
     ...replicaMetrics(report),
     ...addressMetrics(report),
+    ...sinkMetrics(report),
     metric('members', 'Members that this balancer should hear.', [[{}, report.hears.all]]),
     metric('members_alive', 'Members that this balancer hears.', [[{}, report.hears.alive]]),
     metric(
@@ -138,6 +140,24 @@ function addressMetrics({ node, sharedAddresses = [] }: HealthReport): string[] 
       'Moves of the shared address.',
       byAddress(({ moves }) => moves),
     ),
+  ]
+}
+
+function sinkMetrics({ sinks = [] }: HealthReport): string[] {
+  if (sinks.length === 0) return []
+  const bySink = (name: string, help: string, value: (sink: SinkReport) => number | undefined) =>
+    metric(
+      `log_sink_${name}`,
+      help,
+      sinks.map(report => [{ sink: report.sink, host: report.host }, value(report)]),
+    )
+  return [
+    bySink('behind_bytes', 'Bytes that the sink has not confirmed.', sink => sink.behindBytes),
+    bySink('behind_seconds', 'The age of the oldest such line.', sink => toSeconds(sink.behindMs)),
+    bySink('failing', '1 if the last write has failed.', sink => Number(sink.failure !== undefined)),
+    bySink('shipped_records_total', 'Records that the sink has taken.', sink => sink.shippedRecords),
+    bySink('rejected_records_total', 'Records refused for good.', sink => sink.rejected?.records ?? 0),
+    bySink('lost_bytes_total', 'Bytes deleted before the sink had them.', sink => sink.lostBytes),
   ]
 }
 

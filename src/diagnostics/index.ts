@@ -15,6 +15,7 @@ export { recentFailureOf } from './why/local-facts.ts'
 export { OtherAgents } from './why/other-agents.ts'
 export { answerWhy } from './why/query.ts'
 export { scaleList } from './why/scale.ts'
+export { SinkWatch } from './why/sinks.ts'
 export { quickReport, whyReport } from './why/why.ts'
 export type { Sources } from './why/sources.ts'
 

@@ -19,6 +19,14 @@ export function isAddressProblem(warning: Warning | undefined): warning is Addre
   return warning?.code.startsWith('vip-') === true
 }
 
+/** A trouble with one key of `log.ship` on `hosts`. `problem` has the sink's words. Numbers are sums for the hosts. */
+export type SinkWarning = { readonly sink: string; readonly hosts: readonly string[] } & (
+  | { readonly code: 'sink-fails'; readonly problem?: string; readonly forMs?: number }
+  | { readonly code: 'sink-behind'; readonly behindMs: number; readonly bytes: number }
+  | { readonly code: 'sink-lost'; readonly bytes: number }
+  | { readonly code: 'sink-rejects'; readonly records: number; readonly problem: string | undefined }
+)
+
 /** A setting has an address that this host has lost. */
 export interface AddressWarning {
   readonly code: 'address-gone'
@@ -303,6 +311,7 @@ export type Warning =
       readonly cause?: RequestCause | undefined
     }
   | RequestCause
+  | SinkWarning
   | ({ readonly code: 'connections-full' } & NonNullable<NotableVisitors['full']>)
   /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */
   | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }

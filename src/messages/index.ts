@@ -26,6 +26,7 @@ export {
   type Rollout,
   type ScaleReason,
   type ServerCounts,
+  type SinkWarning,
   toBalancerProblem,
   type Warning,
 } from './codes.ts'

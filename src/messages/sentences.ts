@@ -6,7 +6,7 @@ import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
 import type { GuardReport } from '../pool/index.ts'
 import { ADDRESS_SENTENCES } from './addresses.ts'
 import type { CodedMessage, Sentences, TrafficNeed } from './codes.ts'
-import { age, count, ifKnown, quoteLine, say, share, utc } from './text.ts'
+import { age, count, ifKnown, quoteLine, say, share, size, utc } from './text.ts'
 import type { Cause } from '../placement/index.ts'
 
 const OTHER_KEY =
@@ -204,6 +204,14 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'routes-without-key': `host names in labels of containers count only for the balancer of this host, because agents ask each other only with a ring key; ${MAKE_KEY}`,
   'disk-full': ({ path }) =>
     say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
+  'sink-fails': ({ sink, hosts, problem, forMs }) =>
+    say`log.ship.${sink} on ${hosts} has failed for ${age(forMs)}: ${problem}. Services and requests are not affected. The lines wait on the disk, up to a limit`,
+  'sink-behind': ({ sink, hosts, behindMs, bytes }) =>
+    say`log.ship.${sink} on ${hosts} is ${age(behindMs)} behind${ifKnown` (${size(bytes)})`}. Services and requests are not affected. If that grows, the sink is too slow or a service writes too much, and the oldest lines will be lost`,
+  'sink-lost': ({ sink, hosts, bytes }) =>
+    say`log.ship.${sink} on ${hosts} has lost lines${ifKnown` (${size(bytes)})`}: they were deleted before the sink had them. It gets a record for each gap`,
+  'sink-rejects': ({ sink, hosts, records, problem }) =>
+    say`log.ship.${sink} on ${hosts} has rejected ${count(records, 'record')} for good: ${problem}. The other lines go on, and muster logs shows what the host still has`,
   'scale-command-failed': ({ pool, replicas, problem, caller }) =>
     say`balancer.pools.${pool}.scale.command has failed to set ${count(replicas, 'replica')} (${problem}); the servers that run stay in traffic, and ${caller} makes the next call`,
   'scale-engine-fails': ({ pool, problem }) =>

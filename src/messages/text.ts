@@ -2,7 +2,7 @@
  * Puts values into sentences. A value can come from another agent or program, so it can be missing,
  * or have another type than the compiler knows. No function here throws because of that.
  */
-import { formatAge, formatCount, shorten } from '../base/index.ts'
+import { formatAge, formatBytes, formatCount, shorten } from '../base/index.ts'
 
 export { quoteLine, toOneLine } from '../base/index.ts'
 
@@ -43,6 +43,11 @@ export function age(ms: number | undefined): string | undefined {
 /** Formats a number with its noun: `1 server`, `2 servers`. */
 export function count(number: number | undefined, noun: string): string | undefined {
   return isNumber(number) ? formatCount(number, noun) : undefined
+}
+
+/** Formats a number of bytes, such as `3 MiB`. @returns undefined for 0, which stands for a size that is not known */
+export function size(bytes: number | undefined): string | undefined {
+  return isNumber(bytes) && bytes > 0 ? formatBytes(bytes) : undefined
 }
 
 /** Formats a time in ISO 8601 as `2026-11-21 12:00:00 UTC`. */

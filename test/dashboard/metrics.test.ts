@@ -8,6 +8,7 @@ import { get } from '../../lab/harness/get.ts'
 import { programPath } from '../../lab/harness/programs.ts'
 import { loadOn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
+import type { SinkReport } from '../../src/api/index.ts'
 import { metricsText } from '../../src/api/server.ts'
 import { REPORTS } from './support/reports.ts'
 
@@ -23,7 +24,8 @@ function balancerOf(tier: Tier) {
   })
   const tls = { bind: `${tier.ip(1)}:8443`, certificates: pem }
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web', tls } }
-  return tier.balancer({}, { api: { listen: `${tier.ip(1)}:7374` } }, PATIENT_CHECK, { frontends })
+  const log = { ship: { file: join(tier.directory, 'all.json') } }
+  return tier.balancer({}, { api: { listen: `${tier.ip(1)}:7374` }, log }, PATIENT_CHECK, { frontends })
 }
 
 /** Starts Prometheus with the example's files. Only the address and the intervals differ. */
@@ -82,7 +84,7 @@ test('Prometheus has data for each panel, and each alert follows its trouble', {
     secret: string
   }
   const { query, untilData } = await startPrometheus(tier, secret)
-  const alerts = new Set(['MusterAddressHolders']) // the next test has it
+  const alerts = new Set(['MusterAddressHolders', 'MusterLogsBehind', 'MusterLogsLost']) // the next tests have them
   const untilAlert = (name: string, state = 'pending|firing') => {
     alerts.add(name)
     return untilData(`ALERTS{alertname="${name}", alertstate=~"${state}"}`)
@@ -136,6 +138,43 @@ test('an alert fires unless exactly one balancer holds a shared address', {
     situation(['lb-1'], ['lb-2'], 1),
     situation([], [], 1),
   ].map(situation => ({ interval: '1m', ...situation }))
+  await using tier = await Tier.open()
+  const file = join(tier.directory, 'rules-test.yml')
+  writeFileSync(file, JSON.stringify({ rule_files: [join(EXAMPLES, 'muster-alerts.yml')], tests }))
+  expect(await tier.exec(programPath('promtool'), 'test', 'rules', file)).toContain('SUCCESS')
+})
+
+test('an alert fires if a log sink is far behind, or lacks lines', { tags: 'long' }, async () => {
+  const well = {
+    host: 'web-2',
+    sink: 'otlp',
+    behindBytes: 9,
+    behindMs: 5_000,
+    shippedRecords: 9,
+    lostBytes: 0,
+  }
+  const samplesOf = (changes: Partial<SinkReport>) => {
+    const report = { ...REPORTS.first, sinks: [{ ...well, needsLook: false, note: '', ...changes }] }
+    const text = metricsText({ atMs: 0, report }, { seconds: [], hour: [], totals: {} })
+    return [...text.matchAll(/^(muster_log_.*) (\d+)$/gm)]
+  }
+  const situation = (changes: Partial<SinkReport>, ...alerts: string[]) => ({
+    interval: '1m',
+    input_series: samplesOf(changes).map(([, series, value]) => ({ series, values: `0 ${value}x5` })),
+    promql_expr_test: [
+      {
+        expr: 'count by (alertname) (ALERTS{alertname=~"MusterLogs.*",alertstate="firing"})',
+        eval_time: '4m',
+        exp_samples: alerts.map(name => ({ labels: `{alertname="${name}"}`, value: 1 })),
+      },
+    ],
+  })
+  const tests = [
+    situation({}),
+    situation({ behindMs: 400_000 }, 'MusterLogsBehind'),
+    situation({ lostBytes: 1 }, 'MusterLogsLost'),
+    situation({ rejected: { records: 1, reason: '', agoMs: 0 } }, 'MusterLogsLost'),
+  ]
   await using tier = await Tier.open()
   const file = join(tier.directory, 'rules-test.yml')
   writeFileSync(file, JSON.stringify({ rule_files: [join(EXAMPLES, 'muster-alerts.yml')], tests }))

@@ -71,6 +71,12 @@ test('the page shows a second trouble, foreign texts as short plain text, and 20
     'the certificate of shop.example ends in 3 days.',
     'api-1 answers slowly.',
   ])
+  expect(await page.locator('.sinks .job > *').allInnerTexts()).toEqual([
+    'otlp on web-2',
+    '2 m behind (1 MiB)',
+    'otlp on lb-1',
+    'up to date',
+  ])
   expect(await page.locator('.routes').innerText()).toContain('3 days left') // by the agent's clock
   expect(await page.locator('.card').innerText()).toContain(
     'No log and no restart: the ring has no key.',

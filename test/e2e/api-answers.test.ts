@@ -56,7 +56,8 @@ async function standUp(tier: Tier) {
   await tier.exec('openssl', 'req', '-x509', ...newKey, '-out', pem, '-subj', '/CN=example.test')
   const http = { bind: `${ip}:8080`, pool: 'web', tls: { bind: `${ip}:8443`, certificates: [pem] } }
   const keys = { ...cluster, balancer_key: BALANCER_KEY.toString('base64') }
-  const lb = tier.balancer(keys, { api: { listen: ip, traefik: true } }, PATIENT_CHECK, {
+  const log = { ship: { file: join(tier.directory, 'all.json'), syslog: 'tcp://127.0.0.1:9' } }
+  const lb = tier.balancer(keys, { api: { listen: ip, traefik: true }, log }, PATIENT_CHECK, {
     frontends: { http },
   })
   const { web: plain } = tier.services(server, 2) as { web: object }

@@ -6,6 +6,7 @@ import {
   loadReport,
   OtherAgents,
   scaleList,
+  SinkWatch,
   type Sources,
   whyReport,
 } from '../../diagnostics/index.ts'
@@ -17,6 +18,7 @@ import { historyOf } from '../journal/journal-api.ts'
 import { statusOf } from '../status.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NodeContext } from './context.ts'
+import type { Shipping } from './shipping.ts'
 
 interface DiagnosedParts extends BalancerParts {
   readonly addresses: SharedAddresses | undefined
@@ -24,13 +26,16 @@ interface DiagnosedParts extends BalancerParts {
   readonly drains: OperatorDrains
   readonly deploys: ReportedDeploys
   readonly overview: Overview
+  readonly shipping: Shipping
   readonly compareSettings: Sources['compareSettings']
 }
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
 export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts): Promise<void> {
   const { journal, scope, components } = node
-  const sources = sourcesOf(node, parts)
+  const sinks = new SinkWatch({ ...node, own: () => parts.shipping.status() })
+  const sources = sourcesOf(node, parts, sinks)
+  scope.defer(sinks.answer())
   scope.defer(answerWhy(sources))
   const reporter = await startReport(node, parts, sources)
   components.add({
@@ -47,10 +52,11 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
       },
       'GET /v1/why': ({ what }) => whyReport(sources, what),
     },
+    warnings: () => sinks.warnings(),
   })
 }
 
-function sourcesOf(node: NodeContext, parts: DiagnosedParts): Sources {
+function sourcesOf(node: NodeContext, parts: DiagnosedParts, sinks: SinkWatch): Sources {
   const { config, clock, log, serf, keyring, journal, supervisor, components } = node
   const { balancing, configuring, drains } = parts
   return {
@@ -68,6 +74,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts): Sources {
     hasJoinList: config.cluster.join.length > 0,
     services: () => supervisor.services(),
     warnings: () => components.warnings(),
+    sinks: () => sinks.reports(),
     certificates: parts.certificateMessages,
     // After a shutdown of gossip, no balancer can be asked.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),

@@ -5,6 +5,7 @@
 import * as z from 'zod'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 import { ScaleReport } from './scale.ts'
+import { SinkReport } from './sinks.ts'
 
 export const Harm = z
   .enum(['none', 'reserve', 'users'])
@@ -158,6 +159,12 @@ export const HealthReport = z
     sharedAddresses: z.array(ReportAddress).optional(),
     pools: z.array(ReportPool),
     scale: z.array(ScaleReport).optional().describe('All services and pools with `scale`.'),
+    sinks: z
+      .array(SinkReport)
+      .optional()
+      .describe(
+        'The sinks of `log.ship` on all hosts, if this balancer has one. Absent for a past time.',
+      ),
     routes: z.array(ReportRoute),
     jobs: z.array(ReportJob),
     changes: z

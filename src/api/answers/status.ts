@@ -3,6 +3,7 @@ import { AddressReport } from './addresses.ts'
 import { CertificateReport } from './certificates.ts'
 import { boolean, type Infer, integer, number, text, texts, Why } from './common.ts'
 import { ScaleReport } from './scale.ts'
+import { SinkReport } from './sinks.ts'
 import { FindingReport } from './why.ts'
 
 export const ServiceReport = z.object({
@@ -99,6 +100,12 @@ export const AgentStatus = z.object({
   scale: z.array(ScaleReport).optional().describe('All services and pools with `scale` in the ring.'),
   balancer: BalancerReport.optional().describe('Only on balancers.'),
   addresses: z.array(AddressReport).optional().describe('Only on balancers that share addresses.'),
+  sinks: z
+    .array(SinkReport)
+    .optional()
+    .describe(
+      'The sinks of `log.ship`, if this host has one. A balancer also has those of other hosts, as they were about 10 s ago.',
+    ),
   warnings: texts.optional(),
   findings: z
     .array(FindingReport)

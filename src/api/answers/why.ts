@@ -4,7 +4,9 @@ import { HistoryRecord } from './history.ts'
 
 export const WhySeverity = z
   .enum(['ok', 'wished', 'wrong'])
-  .describe('`ok`: all is well. `wished`: an operator is the cause. `wrong`: somebody must act.')
+  .describe(
+    '`ok`: all is well. `wished`: an operator is the cause, or the site is not harmed. `wrong`: somebody must act.',
+  )
 export type WhySeverity = Infer<typeof WhySeverity>
 
 export const FindingReport = z

@@ -4,6 +4,7 @@ import {
   apiRequest,
   type CertificateReport,
   headlineOf,
+  type SinkReport,
   type Verdict,
 } from '../../api/index.ts'
 import { formatAge, messageOf } from '../../base/index.ts'
@@ -87,6 +88,7 @@ export function statusText(status: AgentStatus): string {
   parts.push(...(status.scale ?? []).map(scaleText))
   if (status.addresses !== undefined) parts.push(addressTable(status.addresses))
   if (balancer !== undefined) parts.push(...balancerParts(balancer))
+  if (status.sinks !== undefined) parts.push(sinkTable(status.sinks))
   // Newer agents send `findings`, and include the advice in `warnings`.
   const advice = findings === undefined ? (balancer?.advice ?? []) : []
   if (advice.length > 0) parts.push(advice.map(sentence => `advice: ${sentence}`).join('\n'))
@@ -110,6 +112,17 @@ function addressTable(addresses: readonly AddressReport[]): string {
     ]),
   ])
   return formatTable([['SHARED ADDRESS', 'BALANCER', 'ROLE', 'STATE'], ...rows])
+}
+
+function sinkTable(sinks: readonly SinkReport[]): string {
+  const rows = sinks.map(({ sink, host, target = '-', shippedRecords, note }) => [
+    sink,
+    host,
+    target,
+    String(shippedRecords),
+    note,
+  ])
+  return formatTable([['LOG SINK', 'HOST', 'TARGET', 'SHIPPED', 'STATE'], ...rows])
 }
 
 function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[] {

@@ -53,6 +53,12 @@ export interface PeerQueries {
     request: NoInfer<Request>,
     onAnswer?: OnAnswer<Answer>,
   ): Promise<Map<string, Answer>>
+  /** Like `askBalancers`, but asks all alive members with one query. */
+  askMembers<Request, Answer>(
+    call: Call<Request, Answer>,
+    request: NoInfer<Request>,
+    onAnswer?: OnAnswer<Answer>,
+  ): Promise<Map<string, Answer>>
   /** Asks the first `NODES_ASKED_MAX` nodes. Never throws. */
   askNodes<Request, Answer>(
     call: Call<Request, Answer>,
@@ -92,6 +98,8 @@ export function peerQueries(deps: QueryDeps): PeerQueries {
         () => hostsOf(serf, service),
         onAnswer,
       ),
+    askMembers: (call, request, onAnswer) =>
+      askByTags(serf, call, request, {}, () => aliveMembers(serf), onAnswer),
     askNodes: (call, nodes, request, onAnswer) =>
       askNodes(deps, call, nodes.slice(0, NODES_ASKED_MAX), request, onAnswer),
     answer: (call, answer) =>
@@ -109,6 +117,10 @@ export function peerQueries(deps: QueryDeps): PeerQueries {
 /** Muster's own queries are hidden from event handlers and from `GET /v1/events`. */
 export function isOwnQuery(event: { readonly kind: string; readonly name?: string }): boolean {
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
+}
+
+function aliveMembers(serf: Engine): string[] {
+  return serf.members().flatMap(({ name, status }) => (status === 'alive' ? name : []))
 }
 
 /** @param expected returns the alive members that have these tags */

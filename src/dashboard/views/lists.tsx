@@ -1,6 +1,12 @@
-/** The lists of shared addresses, of running jobs, of the last changes, and of the routes. */
+/** The lists of shared addresses, of log sinks, of running jobs, of the last changes, and of the routes. */
 import { useSignal } from '@preact/signals'
-import type { ReportAddress, ReportChange, ReportJob, ReportRoute } from '../../api/index.ts'
+import type {
+  ReportAddress,
+  ReportChange,
+  ReportJob,
+  ReportRoute,
+  SinkReport,
+} from '../../api/index.ts'
 import { badClass, isFound, past, shownMinuteMs, traffic, wantedMs } from '../state.ts'
 import { amount, clock, DAY_MS, duration } from '../words.ts'
 import { Action } from './action.tsx'
@@ -8,6 +14,7 @@ import { Text } from './text.tsx'
 
 const CHANGES_SHOWN = 5
 const ROUTES_SHOWN = 8
+const SINKS_SHOWN = 4
 /** `muster doctor` warns of a certificate from this time on, too. */
 const CERTIFICATE_WARNING_MS = 14 * DAY_MS
 
@@ -34,6 +41,31 @@ export function SharedAddresses({ addresses }: { addresses: readonly ReportAddre
           ))}
         </div>
       ))}
+    </section>
+  )
+}
+
+/** Shows how far each sink of `log.ship` is behind on each host. The worst is first. */
+export function Sinks({ sinks }: { sinks: readonly SinkReport[] }) {
+  // Less than a second does not count, or the lines would change places all the time.
+  const seconds = ({ behindMs }: SinkReport) => Math.floor(behindMs / 1_000)
+  const found = sinks
+    .filter(({ sink, host }) => isFound(sink, host))
+    .sort((a, b) => Number(b.needsLook) - Number(a.needsLook) || seconds(b) - seconds(a))
+  const [shown, more] = useFirst(found, SINKS_SHOWN)
+  if (found.length === 0) return null
+  return (
+    <section class="shared sinks">
+      <h2>Log sinks</h2>
+      {shown.map(({ sink, host, needsLook, note }) => (
+        <div class="job" key={`${sink} ${host}`}>
+          <b class={needsLook ? 'look' : ''}>
+            {sink} on {host}
+          </b>
+          <small>{note}</small>
+        </div>
+      ))}
+      {more}
     </section>
   )
 }

@@ -4,7 +4,7 @@ import { headline } from '../headline.ts'
 import { contact, isDark, liveReport, login, past, refusal, search, report } from '../state.ts'
 import { Card, closeCard, openCard, openServer } from './card.tsx'
 import { Figures } from './figures.tsx'
-import { Changes, Jobs, Routes, SharedAddresses } from './lists.tsx'
+import { Changes, Jobs, Routes, SharedAddresses, Sinks } from './lists.tsx'
 import { TrafficMap } from './map.tsx'
 import { foundIn } from './pool.tsx'
 import { Timeline } from './timeline.tsx'
@@ -29,6 +29,7 @@ export function Page() {
               <SharedAddresses addresses={shown.sharedAddresses ?? []} />
               <Jobs jobs={shown.jobs} />
               <Changes changes={shown.changes} />
+              <Sinks sinks={shown.sinks ?? []} />
             </div>
             <Routes routes={shown.routes} />
           </div>

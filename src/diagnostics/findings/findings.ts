@@ -187,6 +187,7 @@ function nameIn(warning: Warning): string | undefined {
   if (warning.code === 'requests-fail' || warning.code === 'requests-queue' || 'requests' in warning)
     return warning.pool
   if ('list' in warning) return warning.pool
+  if ('sink' in warning) return warning.sink
   if (
     warning.code === 'scale-conflict' ||
     warning.code === 'hold-too-short' ||

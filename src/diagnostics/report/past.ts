@@ -33,7 +33,8 @@ export class Past {
     this.#journal = journal
   }
 
-  add({ atMs, report }: ReportMoment): void {
+  add({ atMs, report: whole }: ReportMoment): void {
+    const report = { ...whole, sinks: undefined } // their counts change all the time
     // Sentences have ages and rates, so they change each second. They alone are no reason for a new copy.
     const isLeftOut = (key: string) => ['verdict', 'sentence', 'need'].includes(key)
     const reportJson = JSON.stringify(report, (key, value: unknown) =>
@@ -113,6 +114,7 @@ export class Past {
       balancers: [{ name: now.node }],
       pools,
       scale: [],
+      sinks: undefined,
       changes,
     }
   }

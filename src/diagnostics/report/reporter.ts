@@ -370,6 +370,7 @@ export class Reporter {
     const remaining = finding?.code === 'pool-empty' ? '' : parts.remainingServers(pools, server)
     const summary = verdict.harm === 'none' ? parts.summaryWithoutTrouble(pools) : remaining
     const problems = withoutSymptoms(merged, isDown).filter(problem => !named.includes(problem))
+    const sinks = sources.sinks()
     return {
       name: config().dashboard.name,
       colour: config().dashboard.colour,
@@ -388,6 +389,7 @@ export class Reporter {
       }),
       pools,
       scale: facts.scaled.map(scaleReport),
+      ...(sinks.length > 0 && { sinks }),
       routes: parts.routesFor(balancing.settings(), sources.certificates()),
       jobs: [...deploys(), ...parts.jobsFor(facts)],
       changes: this.#changes.list(Math.ceil(nowMs) + 1),

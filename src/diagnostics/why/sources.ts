@@ -1,4 +1,4 @@
-import type { AddressReport, DrainReport } from '../../api/index.ts'
+import type { AddressReport, DrainReport, SinkReport } from '../../api/index.ts'
 import type { Clock, Log } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Overview } from '../../scaling/index.ts'
@@ -37,6 +37,8 @@ export interface Sources {
   readonly warnings: () => Warning[]
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>
+  /** Empty without `log.ship`. */
+  readonly sinks: () => readonly SinkReport[]
   /** The shared addresses. Empty if this node is not a balancer. */
   readonly addresses: () => readonly AddressStatus[]
   /** Asks the balancers for the shared addresses. Empty if none answers. */

@@ -90,6 +90,7 @@ function sources(...others: SerfMember[]): Sources {
       drains: { active: () => [] } as never,
     },
     certificates: () => [],
+    sinks: () => [],
     keyWarnings: () => [],
     compareSettings: async () => [],
     addresses: () => [],

@@ -99,3 +99,13 @@ test('errors about an address or a token show no secret', async () => {
     /^the token is not one line of ASCII$/,
   )
 })
+
+test('an answer that repeats a token or a password is quoted without them', async () => {
+  const address = await serve(({ headers }, response) =>
+    response.writeHead(401).end(`${headers.authorization} ${String(headers['x-key'])} pass:word`),
+  )
+  const headers = { authorization: `Basic ${btoa('me:pass:word')}`, 'x-key': 'a-token' }
+  const endpoints = [toEndpoint(address, 80, false)]
+  const client = new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers }))
+  await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow('401: "Basic *** *** ***"')
+})

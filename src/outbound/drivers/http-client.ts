@@ -9,6 +9,8 @@ const ANSWER_BYTES_MAX = 32 * 2 ** 20
 /** To check a million items would block the agent for many seconds. Swarm also lists tasks that have ended. */
 const ITEMS_MAX = 50_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
+/** A shorter one could be any word of an answer. */
+const SECRET_LENGTH_MIN = 6
 /** The reader of a watch pauses between two lists. With Node's 16 kB, it would get one large event for each pause. */
 const READ_AHEAD_BYTES = 4 * 2 ** 20
 const ANSWER_MS_MAX = 10_000
@@ -177,7 +179,7 @@ export class HttpClient {
       const { statusCode = 0 } = answer
       if (statusCode >= 300) {
         const { text } = await readUpTo(answer, ERROR_BYTES_MAX)
-        throw new StatusError(endpoint, statusCode, text, answer.headers)
+        throw new StatusError(endpoint, statusCode, withoutSecrets(text, connection), answer.headers)
       }
       return { answer, endpoint, failed, [Symbol.dispose]: close }
     } catch (failure) {
@@ -265,4 +267,21 @@ function messageIn(body: string): string {
   } catch {
     return body
   }
+}
+
+/** Some servers repeat a wrong token or password in their answer, and `muster status` shows that answer to others. */
+function withoutSecrets(text: string, { headers }: Connection): string {
+  const secrets = Object.values(headers).flatMap(value => {
+    const [, scheme, secret = value] = /^(Basic|Bearer|ApiKey) (.*)/.exec(value) ?? []
+    if (scheme === undefined || scheme === 'Bearer') return [secret]
+    return [
+      secret,
+      Buffer.from(secret, 'base64')
+        .toString()
+        .replace(/^[^:]*:/, ''),
+    ]
+  })
+  return secrets
+    .filter(secret => secret.length >= SECRET_LENGTH_MIN)
+    .reduce((rest, secret) => rest.replaceAll(secret, '***'), text)
 }

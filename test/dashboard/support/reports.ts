@@ -145,6 +145,16 @@ export const REPORTS = {
       { sentence: 'api-1 answers slowly', server: 'api/api-1:3000' },
     ],
     balancers: [{ name: 'lb-1' }, { name: 'lb-2', problem: 'does not answer' }, { name: 'lb-3' }],
+    sinks: ['lb-1', 'web-2'].map((host, index) => ({
+      host,
+      sink: 'otlp',
+      behindBytes: index * 2 ** 20,
+      behindMs: index * 120_000,
+      shippedRecords: 900,
+      lostBytes: 0,
+      needsLook: index > 0,
+      note: index > 0 ? '2 m behind (1 MiB)' : 'up to date',
+    })),
     sharedAddresses: [
       {
         ip: '10.0.0.50',

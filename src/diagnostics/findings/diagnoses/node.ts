@@ -22,6 +22,9 @@ const UNWRITABLE_DISK: Diagnosis = {
   advice: ({ facts }) => [say`Free some space on the disk of ${facts.node}.`],
 }
 
+/** It is no harm. As a `wrong` finding it would get into the headline, and pass for the cause of failed requests. */
+const SINK_TROUBLE: Diagnosis = { severity: 'wished', isWarning: true, sentence: warningSentence }
+
 export const NODE_DIAGNOSES = {
   well: { severity: 'ok', sentence: wellSentence },
   /** For each warning that needs no words of its own on the dashboard. */
@@ -82,6 +85,12 @@ export const NODE_DIAGNOSES = {
       say`the journal of ${facts.node} cannot be written: ${facts.journalProblem}`,
     cause: ({ facts }) => say`${facts.node} cannot write its journal: ${facts.journalProblem}`,
   },
+
+  // the sinks of `log.ship`
+  'sink-fails': SINK_TROUBLE,
+  'sink-behind': SINK_TROUBLE,
+  'sink-lost': SINK_TROUBLE,
+  'sink-rejects': SINK_TROUBLE,
 
   certificate: {
     severity: ({ warning }) => (warning?.code === 'certificate-valid' ? 'ok' : 'wrong'),
