@@ -31,6 +31,7 @@ import { proverTable } from './prover.ts'
 import { registriesTable } from './registries.ts'
 import { accessLogTable, requestTable } from './request.ts'
 import { rpcTable } from './rpc.ts'
+import { shippingTable } from './shipping.ts'
 import { simulatorTable } from './simulator.ts'
 import { updatesTable } from './updates.ts'
 
@@ -73,6 +74,7 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   },
   request: { what: 'processor time of HAProxy for each request', table: requestTable },
   access: { what: 'what the access log costs for each request', table: accessLogTable },
+  shipping: { what: 'logs to a sink: lines a second and delay, beside rsyslog', table: shippingTable },
   updates: { what: '10 changes a second: processor time of the balancer', table: updatesTable },
   page: { what: 'the dashboard with 200 servers: first content, processor time', table: pageTable },
   prover: { what: "how much prove's own client can send", table: proverTable },
