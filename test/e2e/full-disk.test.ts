@@ -1,9 +1,9 @@
-import { writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
 import { Tier } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
 
 /** Logs 20 kB for each request, and answers 500 if that fails. */
 const APP = `require('http').createServer((q, a) => {
@@ -40,4 +40,34 @@ test('a service can write its log on a full disk, and doctor and status name the
       () => get(`http://${tier.ip(1)}:3000/`),
       ({ status }) => status === 200,
     )
+})
+
+test('a sink that keeps up gets all lines, although the disk of the logs is full', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const [state, app] = [join(tier.directory, 'web-1/s'), join(tier.directory, 'app.cjs')]
+  const file = join(tier.directory, 'all.json')
+  await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)
+  writeFileSync(app, APP)
+  const web = { command: [process.execPath, app, tier.ip(1)], port: 3000 }
+  const agent = tier.muster('web-1', 1, { services: { web }, log: { ship: { file } } })
+  await eventually(
+    () => agent.status(),
+    ({ services }) => services[0]?.state === 'ready',
+  )
+  await eventually(
+    () => tier.exec('stat', '-c', '%b', `${state}/services/web.log`),
+    blocks => Number(blocks) * 512 >= 2 ** 20,
+  )
+  await tier.exec('sh', '-c', `cat /dev/zero >${state}/filler || :`)
+  const shippedCount = () =>
+    (existsSync(file) ? readFileSync(file, 'utf8') : '').split('"xxx').length - 1
+  for (let round = 1; round <= 30; round++) {
+    for (let count = 0; count < 5; count++)
+      expect((await get(`http://${tier.ip(1)}:3000/`)).status).toBe(200)
+    await until(() => shippedCount() >= 100 * round)
+  }
+  expect(readFileSync(file, 'utf8')).not.toContain('muster.gap')
+  expect(agent.process.output).not.toContain('cannot save how far')
 })

@@ -187,6 +187,8 @@ asRoot(
       { services: { job: { command: ['sh', file] } } },
       { services: { job: { command: 'true', env_file: file } } },
       { services: { job: { command: 'true', env: { PATH: `/usr/bin:${app}/bin` } } } },
+      { log: { ship: { file } } },
+      { log: { ship: { otlp: { url: 'https://logs', token_file: file } } } },
       { balancer: { pools: { web: { error_page: file } } } },
       { balancer: { extra: { defaults: `errorfile 503 ${file}` } } },
     ])

@@ -92,6 +92,8 @@ export class LogTail {
   #reserveAfter = -1
   #isClosed = false
   #hasFailed = false
+  /** True while the next poll follows at once. */
+  #hasMore = false
   #isFinishing = false
   /** True from a flood until all output is read. */
   #hasSkipped = false
@@ -165,7 +167,10 @@ export class LogTail {
 
   #watch(): void {
     try {
-      this.#watcher = watch(this.#path, { persistent: false }, () => this.#poll())
+      this.#watcher = watch(this.#path, { persistent: false }, () => {
+        // Node delivers changes until there are none. A busy service would leave no time for other work.
+        if (!this.#hasMore) this.#poll()
+      })
       this.#watcher.on('error', failure => this.#logWatchError(failure))
     } catch (failure) {
       this.#logWatchError(failure)
@@ -182,8 +187,9 @@ export class LogTail {
   #poll(): void {
     if (this.#isClosed) return
     this.#timer?.cancel()
-    const hasMore = this.#readAndFreeSpace()
-    if (!this.#isClosed) this.#timer = this.#clock.after(hasMore ? 0 : POLL_MS, () => this.#poll())
+    this.#hasMore = this.#readAndFreeSpace()
+    if (!this.#isClosed)
+      this.#timer = this.#clock.after(this.#hasMore ? 0 : POLL_MS, () => this.#poll())
   }
 
   /**
@@ -343,12 +349,13 @@ export class LogTail {
     return this.#times.offsetFrom(end - (kept.bytesMax * 7) / 8)
   }
 
-  #punchHole(end: number): void {
+  #punchHole(end: number, onFreed?: () => void): void {
     const bytes = wholeBlocks(end)
     if (bytes <= this.#holeBytes) return
     this.#holeBytes = bytes
     this.#fallocate('--punch-hole', 0, bytes, hasSucceeded => {
       this.#canPunch = hasSucceeded
+      if (hasSucceeded) onFreed?.()
       this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // so that the next poll checks again
     })
   }
@@ -358,6 +365,7 @@ export class LogTail {
     const end = this.#readOffset
     // HAProxy, whose access log has no `onLine`, serves also if it cannot write.
     if (this.#onLine === undefined || stepBytes === 0 || this.#isAllocating) return
+    if (this.#reserveForTimes(stepBytes)) return
     if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
     const begin = Math.max(this.#reservedEnd, wholeBlocks(end))
     const wantedBytes = this.#reservedEnd === 0 ? 2 * stepBytes : stepBytes
@@ -369,10 +377,45 @@ export class LogTail {
       this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // the reserved blocks count, too
       if (hasSucceeded) return
       const isFull = this.#freeBytes() < 2 * wantedBytes
-      const oldest = Math.max(this.#holeBytes, wholeBlocks(this.#times.begin))
-      if (isFull && this.#canPunch) this.#punchHole(Math.min(oldest + stepBytes, this.#reportedOffset))
+      if (isFull) this.#makeRoom(stepBytes, this.#reservedEnd - this.#readOffset < stepBytes / 2)
       // If the disk is not full, the file system probably cannot reserve space.
       if (!this.#isAllocating) this.#reserveAfter = isFull ? end : end + this.#maxBytes
+    })
+  }
+
+  /**
+   * A line without a time is not shipped. So with a sink, the times need a reserve, too.
+   * @returns true if a reservation has begun
+   */
+  #reserveForTimes(stepBytes: number): boolean {
+    const times = this.#times
+    const bytes = Math.max(BLOCK_BYTES, stepBytes / 8)
+    if (times.reservedBytes - times.bytes > bytes / 2) return false
+    if (this.#keptLines?.(this.#path, times.generation) === undefined) return false
+    const begin = times.bytes
+    times.reservedBytes = begin + bytes // also after a failure, so that the log gets its turn
+    const onEnd = (hasSucceeded: boolean) => {
+      if (!hasSucceeded && this.#freeBytes() < 2 * bytes) this.#makeRoom(stepBytes, false)
+    }
+    this.#fallocate('--keep-size', begin, bytes, onEnd, timesPath(this.#path))
+    return true
+  }
+
+  /** Deletes the oldest lines on a full disk. @param isUrgent also those that a sink lacks */
+  #makeRoom(bytes: number, isUrgent: boolean): void {
+    if (!this.#canPunch) return
+    const kept = this.#keptLines?.(this.#path, this.#times.generation)
+    const oldest = Math.max(this.#holeBytes, wholeBlocks(this.#times.begin))
+    const end = Math.min(oldest + bytes, this.#reportedOffset)
+    if (kept === undefined) return this.#punchHole(end)
+    const hasShippedLines = kept.from - oldest >= bytes / 4
+    this.#punchHole(isUrgent && !hasShippedLines ? end : Math.min(end, kept.from), () => {
+      try {
+        // Else the times would use up the reserve of the log.
+        this.#times.removeBefore(this.#times.offsetUpTo(this.#holeBytes))
+      } catch {
+        // Another file has taken the space. The next hole tries again.
+      }
     })
   }
 
@@ -391,9 +434,10 @@ export class LogTail {
     offset: number,
     bytes: number,
     onEnd: (hasSucceeded: boolean) => void,
+    path = this.#path,
   ): void {
     this.#isAllocating = true
-    const args = [mode, '--offset', String(offset), '--length', String(bytes), this.#path]
+    const args = [mode, '--offset', String(offset), '--length', String(bytes), path]
     const child = spawn('fallocate', args, { stdio: 'ignore' })
     child.on('error', () => undefined) // `close` follows
     child.once('close', status => {

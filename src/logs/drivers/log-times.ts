@@ -31,6 +31,8 @@ const STEP_BYTES = 4096
  * write into it directly. The first record says where the log begins, and has the generation in place of a time.
  */
 export class LogTimes implements Disposable {
+  /** The length up to which `LogTail` has reserved space. A new file has none. */
+  reservedBytes = 0
   readonly #path: string
   #fd: number
   #count = 0
@@ -154,6 +156,7 @@ export class LogTimes implements Disposable {
   }
 
   #readLast(): void {
+    this.reservedBytes = 0
     this.#count = Math.floor(this.bytes / RECORD_BYTES) // a full disk can cut the last record
     this.#last = this.#count === 0 ? undefined : this.get(this.#count - 1)
     const generation = this.#read(0).slice(TIME.begin, TIME.end).replace(/\W/g, '0')

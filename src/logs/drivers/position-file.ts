@@ -1,5 +1,6 @@
-import { rename, rm, writeFile } from 'node:fs/promises'
-import { readRegularFile } from '../../base/index.ts'
+import { existsSync } from 'node:fs'
+import { rename, rm, truncate, writeFile } from 'node:fs/promises'
+import { hasCode, readRegularFile } from '../../base/index.ts'
 
 const POSITION_BYTES_MAX = 2 ** 20
 
@@ -16,6 +17,13 @@ export function readPosition(path: string): Promise<string | undefined> {
  */
 export async function savePosition(path: string, position: string | undefined): Promise<void> {
   if (position === undefined) return await rm(path, { force: true })
-  await writeFile(`${path}.new`, position, { mode: 0o600 })
-  await rename(`${path}.new`, path)
+  try {
+    await writeFile(`${path}.new`, position, { mode: 0o600 })
+    await rename(`${path}.new`, path)
+  } catch (failure) {
+    if (!hasCode(failure, 'ENOSPC') || !existsSync(path)) throw failure
+    // On a full disk, the old file still has its block.
+    await writeFile(path, position, { flag: 'r+' })
+    await truncate(path, Buffer.byteLength(position))
+  }
 }
