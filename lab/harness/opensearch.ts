@@ -8,7 +8,7 @@ import { BROKEN_MS, eventually } from './wait.ts'
 
 const PORT = 9200
 const PAGE_SIZE = 10_000
-const JAVA_OPTIONS = '-Xms384m -Xmx384m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
+const JAVA_OPTIONS = '-Xms384m -Xmx384m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xverify:none'
 /** OpenSearch refuses to run as root. In a user namespace it has another id, and can still use our files. */
 const NOT_AS_ROOT = ['unshare', '--user', '--map-user=65534', '--map-group=65534']
 

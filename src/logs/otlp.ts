@@ -49,11 +49,11 @@ function logRecord(record: LogRecord) {
     observedTimeUnixNano: timeUnixNano,
     severityNumber,
     severityText,
-    eventName: record.event && `muster.${record.event.kind}`,
     body: { stringValue: record.text },
     attributes: toAttributes({
       'log.record.uid': record.id,
       'log.record.original': record.event?.json,
+      'event.name': record.event && `muster.${record.event.kind}`,
       'muster.dataset': record.dataset,
       'muster.offset': record.offset,
       'muster.lost_bytes': record.lostBytes,

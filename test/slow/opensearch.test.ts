@@ -1,0 +1,166 @@
+/** `log.ship.elasticsearch` with real agents and a real OpenSearch. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
+import { makeCertificate } from '../../lab/harness/certificates.ts'
+import { haproxyProgram } from '../../lab/harness/haproxy-process.ts'
+import { OpenSearch } from '../../lab/harness/opensearch.ts'
+import { Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { LineWriter } from '../support/line-writer.ts'
+
+const INDICES = 'muster-*'
+const LINES = { term: { 'event.dataset': 'muster.service' } }
+const GAPS = { term: { 'event.dataset': 'muster.gap' } }
+
+let serverTier: Tier
+let server: OpenSearch
+
+beforeAll(async () => {
+  serverTier = await Tier.open()
+  server = await OpenSearch.start(serverTier)
+})
+beforeEach(async () => void (await server.api('DELETE', INDICES)))
+afterAll(() => serverTier[Symbol.asyncDispose]())
+
+function untilStored(count: number): Promise<number> {
+  return eventually(
+    () => server.count(INDICES, LINES),
+    stored => stored >= count,
+  )
+}
+
+async function sinkOf(agent: TierAgent) {
+  return (await agent.status()).sinks?.[0]
+}
+
+function untilRefused(agent: TierAgent, words: string) {
+  return eventually(
+    () => sinkOf(agent),
+    sink => sink?.failure?.problem.includes(words) === true,
+  )
+}
+
+function untilShipped(agent: TierAgent) {
+  return eventually(
+    () => sinkOf(agent),
+    sink => sink?.behindBytes === 0 && sink.failure === undefined,
+  )
+}
+
+function setReadOnly(isReadOnly: boolean) {
+  return server.api('PUT', `${INDICES}/_settings`, { 'index.blocks.read_only_allow_delete': isReadOnly })
+}
+
+async function storedLines(): Promise<string[]> {
+  return (await server.search(INDICES, LINES)).map(hit => hit._source.message)
+}
+
+test('with a buffer that is too small, the gap is reported with the size of the missing lines', async () => {
+  await using tier = await Tier.open()
+  const writer = new LineWriter(tier, 'a-long-name-'.repeat(8), 10_000)
+  const agent = tier.muster('n1', 1, {
+    log: { ship: { elasticsearch: server.url }, ship_max_bytes: 2 ** 20 },
+    services: { web: { command: writer.command, log_max_bytes: 2 ** 20 } },
+  })
+  await writer.write(100)
+  await untilStored(100)
+
+  await setReadOnly(true)
+  await writer.write(40_000)
+  await untilRefused(agent, 'cluster_block_exception')
+  await setReadOnly(false)
+  const sink = await untilShipped(agent)
+
+  const lines = await storedLines()
+  const found = new Set(lines)
+  const missingBytes = writer.lines.reduce((sum, line) => sum + (found.has(line) ? 0 : line.length + 1), 0)
+  const gaps = await server.search<{ muster: { lost_bytes: number } }>(INDICES, GAPS)
+  expect(missingBytes).toBeGreaterThan(0)
+  expect(gaps.reduce((sum, gap) => sum + gap._source.muster.lost_bytes, 0)).toBe(missingBytes)
+  expect(sink?.lostBytes).toBe(missingBytes)
+  expect(lines.length).toBe(found.size)
+})
+
+test('behind HAProxy with TLS and a prefix, a wrong authority and a wrong password are named, and no line is lost', async () => {
+  await using tier = await Tier.open()
+  const files = await makeCertificate(tier, [tier.ip(9)])
+  const stranger = await makeCertificate(tier, [tier.ip(9)], '/O=stranger')
+  const write = (name: string, text: string | Buffer) => {
+    writeFileSync(join(tier.directory, name), text)
+    return join(tier.directory, name)
+  }
+  const pem = write('both.pem', `${readFileSync(files.cert_file, 'utf8')}${readFileSync(files.key_file, 'utf8')}`)
+  const config = `
+userlist users
+  user muster insecure-password "open: sesame"
+listen logs
+  mode http
+  bind ${tier.ip(9)}:9243 ssl crt ${pem} ca-file ${files.ca_file} verify required
+  http-request return status 401 content-type text/plain string "who are you?" unless { http_auth(users) }
+  http-request deny unless { path_beg /logs/ }
+  http-request replace-path ^/logs(.*) \\1
+  server opensearch ${new URL(server.url).host}
+`
+  tier.run('proxy', [haproxyProgram(), '-db', '-f', write('proxy.cfg', config)])
+  const elasticsearch = {
+    ...files,
+    url: `https://${tier.ip(9)}:9243/logs`,
+    ca_file: write('trusted.pem', readFileSync(stranger.ca_file)),
+    user: 'muster',
+    password_file: write('password', 'wrong\n'),
+  }
+  const writer = new LineWriter(tier, 'n1', 1_000)
+  const agent = tier.muster('n1', 1, { log: { ship: { elasticsearch } }, services: { web: { command: writer.command } } })
+  await writer.write(100)
+
+  await untilRefused(agent, 'unknown authority (see ca_file)')
+  write('trusted.pem', readFileSync(files.ca_file))
+  await untilRefused(agent, 'answers 401: "who are you?"')
+  write('password', 'open: sesame\n')
+  await untilShipped(agent)
+
+  expect((await storedLines()).sort()).toEqual(writer.lines.sort())
+  expect(await server.count(INDICES, { match: { message: 'sesame' } })).toBe(0)
+})
+
+test('each of 200,000 lines from three hosts is stored once, although agents are killed ten times, and OpenSearch three times', {
+  timeout: 1_800_000,
+}, async () => {
+  await using tier = await Tier.open()
+  const log = { ship: { elasticsearch: server.url } }
+  const hosts = [1, 2, 3].map(number => {
+    const writer = new LineWriter(tier, `n${number}`, 1_000)
+    const agent = tier.muster(writer.name, number, { log, services: { web: { command: writer.command } } })
+    return { number, writer, agent }
+  })
+
+  for (let round = 0; round < 10; round++) {
+    const host = hosts[round % 3] as (typeof hosts)[number]
+    await host.writer.write(1) // its agent has started the service
+    for (const { writer } of hosts) writer.allow(6_000)
+    await untilStored(round * 18_000 + 6_000) // so the kills come while lines are on their way
+    await tier.signal(host.writer.name, 'KILL')
+    await host.agent.process.exited
+    host.agent = tier.startAgain(host.writer.name, host.number)
+    if (round % 4 !== 1) continue // a start of OpenSearch takes over a minute on a busy machine
+    await server.kill()
+    await server.startAgain()
+  }
+  await untilStored(180_010)
+  await setReadOnly(true)
+  await Promise.all(hosts.map(({ writer }, i) => writer.write(i === 0 ? 6_664 : 6_663)))
+  for (const { agent } of hosts) await untilRefused(agent, 'cluster_block_exception')
+  await setReadOnly(false)
+  await untilStored(200_000)
+  for (const { writer } of hosts) await tier.signal(writer.name, 'TERM') // a repeated line would come before the end
+  for (const { agent } of hosts) await agent.process.exited
+
+  const lines = await storedLines()
+  const found = new Set(lines)
+  const written = hosts.flatMap(({ writer }) => writer.lines)
+  const missing = written.filter(line => !found.has(line))
+  const counts = { written: written.length, stored: lines.length, missing: missing.length }
+  expect(counts, missing.slice(0, 5).join()).toEqual({ written: 200_000, stored: 200_000, missing: 0 })
+  expect(await server.count(INDICES, GAPS)).toBe(0)
+})
