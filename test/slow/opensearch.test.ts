@@ -23,11 +23,13 @@ beforeAll(async () => {
 beforeEach(async () => void (await server.api('DELETE', INDICES)))
 afterAll(() => serverTier[Symbol.asyncDispose]())
 
-function untilStored(count: number): Promise<number> {
-  return eventually(
-    () => server.count(INDICES, LINES),
-    stored => stored >= count,
-  )
+/** Fails only if hardly any more lines come. Each count makes the server write a segment, so it is asked seldom. */
+async function untilStored(count: number): Promise<void> {
+  const ask = () => server.count(INDICES, LINES)
+  for (let stored = await ask(); stored < count; ) {
+    const before = stored
+    stored = await eventually(ask, now => now >= Math.min(count, before + 2_000), 1_000)
+  }
 }
 
 async function sinkOf(agent: TierAgent) {
@@ -49,7 +51,9 @@ function untilShipped(agent: TierAgent) {
 }
 
 function setReadOnly(isReadOnly: boolean) {
-  return server.api('PUT', `${INDICES}/_settings`, { 'index.blocks.read_only_allow_delete': isReadOnly })
+  return server.api('PUT', `${INDICES}/_settings`, {
+    'index.blocks.read_only_allow_delete': isReadOnly,
+  })
 }
 
 async function storedLines(): Promise<string[]> {
@@ -74,7 +78,10 @@ test('with a buffer that is too small, the gap is reported with the size of the 
 
   const lines = await storedLines()
   const found = new Set(lines)
-  const missingBytes = writer.lines.reduce((sum, line) => sum + (found.has(line) ? 0 : line.length + 1), 0)
+  const missingBytes = writer.lines.reduce(
+    (sum, line) => sum + (found.has(line) ? 0 : line.length + 1),
+    0,
+  )
   const gaps = await server.search<{ muster: { lost_bytes: number } }>(INDICES, GAPS)
   expect(missingBytes).toBeGreaterThan(0)
   expect(gaps.reduce((sum, gap) => sum + gap._source.muster.lost_bytes, 0)).toBe(missingBytes)
@@ -90,7 +97,10 @@ test('behind HAProxy with TLS and a prefix, a wrong authority and a wrong passwo
     writeFileSync(join(tier.directory, name), text)
     return join(tier.directory, name)
   }
-  const pem = write('both.pem', `${readFileSync(files.cert_file, 'utf8')}${readFileSync(files.key_file, 'utf8')}`)
+  const pem = write(
+    'both.pem',
+    `${readFileSync(files.cert_file, 'utf8')}${readFileSync(files.key_file, 'utf8')}`,
+  )
   const config = `
 userlist users
   user muster insecure-password "open: sesame"
@@ -111,7 +121,10 @@ listen logs
     password_file: write('password', 'wrong\n'),
   }
   const writer = new LineWriter(tier, 'n1', 1_000)
-  const agent = tier.muster('n1', 1, { log: { ship: { elasticsearch } }, services: { web: { command: writer.command } } })
+  const agent = tier.muster('n1', 1, {
+    log: { ship: { elasticsearch } },
+    services: { web: { command: writer.command } },
+  })
   await writer.write(100)
 
   await untilRefused(agent, 'unknown authority (see ca_file)')
@@ -131,7 +144,10 @@ test('each of 200,000 lines from three hosts is stored once, although agents are
   const log = { ship: { elasticsearch: server.url } }
   const hosts = [1, 2, 3].map(number => {
     const writer = new LineWriter(tier, `n${number}`, 1_000)
-    const agent = tier.muster(writer.name, number, { log, services: { web: { command: writer.command } } })
+    const agent = tier.muster(writer.name, number, {
+      log,
+      services: { web: { command: writer.command } },
+    })
     return { number, writer, agent }
   })
 

@@ -17,15 +17,24 @@ const TOKEN = 'open-sesame'
 function receiverIn(tier: Tier) {
   const ip = tier.ip(100)
   let starts = 0
-  const tmux = (...args: string[]) => tier.exec('tmux', '-u', '-S', join(tier.directory, `tmux-${starts}`), ...args)
+  const tmux = (...args: string[]) =>
+    tier.exec('tmux', '-u', '-S', join(tier.directory, `tmux-${starts}`), ...args)
   const screen = () => tmux('capture-pane', '-p')
   return {
     url: `http://${ip}:4318`,
     /** Returns the screen as soon as it has all these texts. */
-    untilShown: (texts: readonly string[]) => eventually(screen, shown => texts.every(text => shown.includes(text))),
+    untilShown: (texts: readonly string[]) =>
+      eventually(screen, shown => texts.every(text => shown.includes(text))),
     async start() {
       starts++
-      const command = ['env', `AUTH_TOKEN=${TOKEN}`, condaProgram('otel-tui'), '--host', ip, '--disable-internal-metrics']
+      const command = [
+        'env',
+        `AUTH_TOKEN=${TOKEN}`,
+        condaProgram('otel-tui'),
+        '--host',
+        ip,
+        '--disable-internal-metrics',
+      ]
       await tmux('new', '-d', '-x', '150', '-y', '620', ...command)
       await this.untilShown(['Traces (t)'])
       await tmux('send-keys', 'Tab', 'Tab')
@@ -42,7 +51,8 @@ test('no line is missing after a wrong token, and after a kill of the receiver a
   await using tier = await Tier.open()
   const receiver = receiverIn(tier)
   const writer = new LineWriter(tier, 'n1', 50)
-  const untilShown = (from: number) => receiver.untilShown(writer.lines.slice(from).map(line => ` ${line} `))
+  const untilShown = (from: number) =>
+    receiver.untilShown(writer.lines.slice(from).map(line => ` ${line} `))
   const token_file = join(tier.directory, 'token')
   writeFileSync(token_file, 'wrong')
   await receiver.start()
