@@ -205,11 +205,11 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'disk-full': ({ path }) =>
     say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
   'sink-fails': ({ sink, hosts, problem, forMs }) =>
-    say`log.ship.${sink} on ${hosts} has failed for ${age(forMs)}: ${problem}. Services and requests are not affected. The lines wait on the disk, up to a limit`,
+    say`log.ship.${sink} on ${hosts} has failed for ${age(forMs)}: ${problem}. Services and requests are not affected. The lines wait on the disk, up to log.ship_max_bytes for each log`,
   'sink-behind': ({ sink, hosts, behindMs, bytes }) =>
     say`log.ship.${sink} on ${hosts} is ${age(behindMs)} behind${ifKnown` (${size(bytes)})`}. Services and requests are not affected. If that grows, the sink is too slow or a service writes too much, and the oldest lines will be lost`,
   'sink-lost': ({ sink, hosts, bytes }) =>
-    say`log.ship.${sink} on ${hosts} has lost lines${ifKnown` (${size(bytes)})`}: they were deleted before the sink had them. It gets a record for each gap`,
+    say`log.ship.${sink} on ${hosts} has lost lines${ifKnown` (${size(bytes)})`}: they were deleted before the sink had them. It gets a record for each gap. To keep more lines, raise log.ship_max_bytes`,
   'sink-rejects': ({ sink, hosts, records, problem }) =>
     say`log.ship.${sink} on ${hosts} has rejected ${count(records, 'record')} for good: ${problem}. The other lines go on, and muster logs shows what the host still has`,
   'scale-command-failed': ({ pool, replicas, problem, caller }) =>
