@@ -69,8 +69,11 @@ export function readLogPage(
   }
   const reports = lines
     .filter(line => line.service !== ACCESS_LOG || isShownInAccessLog(line.text))
-    .map(line => reportOf(line.service, line.atMs, line.text))
-    .filter(({ line }) => grep === undefined || line.includes(grep))
+    .flatMap(line => {
+      const report = reportOf(line.service, line.atMs, line.text)
+      const isGap = line.begin === line.end // a search must tell that it has missed lines
+      return grep === undefined || isGap || report.line.includes(grep) ? [report] : []
+    })
   return { lines: reports, next: formatPositions(next), more }
 }
 
