@@ -26,7 +26,7 @@ afterAll(() => serverTier[Symbol.asyncDispose]())
 /** Fails only if hardly any more lines come. Each count makes the server write a segment, so it is asked seldom. */
 async function untilStored(count: number): Promise<void> {
   const ask = () => server.count(INDICES, LINES)
-  for (let stored = await ask(); stored < count; ) {
+  for (let stored = 0; stored < count; ) {
     const before = stored
     stored = await eventually(ask, now => now >= Math.min(count, before + 2_000), 1_000)
   }
