@@ -15,7 +15,7 @@ import { processorMs, statusMib } from './processor.ts'
 import { head, row } from './table.ts'
 
 const SLICE_COUNT = 50
-/** As the controller of Kubernetes fills them. */
+/** The controller of Kubernetes fills slices in the same way. */
 const PER_SLICE = 100
 const ENDPOINTS = SLICE_COUNT * PER_SLICE
 const CHANGES = 10

@@ -23,7 +23,7 @@ interface ConsulOptions {
 
 export class Consul {
   readonly ip: string
-  /** Of its HTTP API, as `ip:port`. */
+  /** The address of its HTTP API, as `ip:port`. */
   readonly address: string
   /** The name of its node. */
   readonly name: string

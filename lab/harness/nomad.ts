@@ -49,7 +49,7 @@ export interface WebJob {
 
 export class Nomad {
   readonly ip: string
-  /** Of its HTTP API, as `ip:port`. */
+  /** The address of its HTTP API, as `ip:port`. */
   readonly address: string
   /** The name of its node. */
   readonly name: string

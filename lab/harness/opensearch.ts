@@ -110,7 +110,7 @@ export class OpenSearch {
     return hits
   }
 
-  /** Of all modules, only HTTP is needed. */
+  /** Only the module for HTTP is needed. */
   #install(): void {
     for (const part of ['bin', 'lib', 'agent', 'config', 'modules/transport-netty4'])
       cpSync(condaPath(`libexec/opensearch/${part}`), join(this.#home, part), { recursive: true })

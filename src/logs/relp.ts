@@ -11,7 +11,7 @@ const HEADER_LENGTH_MAX = 53
 /** Numbers have nine digits. A new session begins long before they wrap around. */
 const NUMBER_MAX = 900_000_000
 
-/** What a server has done wrong, or has refused. The message follows its address in a sentence. */
+/** A server has made a mistake, or has refused. The message follows its address in a sentence. */
 export class RelpError extends Error {}
 
 export class RelpSession {

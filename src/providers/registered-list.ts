@@ -19,7 +19,7 @@ export class RegisteredList {
   #wanted: readonly Registered[] = []
   /** Instances that still run, but must leave the list. `untilMs` is the end of the mark. */
   readonly #leaving = new Map<string, { readonly instance: Registered; untilMs?: number }>()
-  /** What the registry may have. Undefined: it may still have entries of an earlier agent. */
+  /** The entries that the registry may have. Undefined: it may still have entries of an earlier agent. */
   #sent: readonly Registered[] | undefined
   #wake = new AbortController()
   #tried = deferred()

@@ -34,7 +34,7 @@ interface RegistrationsDeps extends Deps {
   readonly beforeUpdate: () => void
 }
 
-/** What the services ask of one list. Several services can share it. */
+/** The entries that the services want in one list. Several services can share it. */
 interface Wish {
   readonly registry: RegistryName
   readonly registrar: Registrar

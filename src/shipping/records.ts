@@ -56,7 +56,9 @@ export class Records {
       host: this.#host.node,
       offset: event.index,
       atMs: event.at,
-      text: [event.kind === 'command' ? `${what} by ${who}` : what, why].filter(Boolean).join(': '),
+      text: [event.kind === 'command' ? `${what} by ${who}` : what, why]
+        .filter(Boolean)
+        .join(what.endsWith('.') ? ' ' : ': '),
       event: { kind: event.kind, json: JSON.stringify(shown) },
     }
   }

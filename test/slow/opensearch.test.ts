@@ -159,7 +159,6 @@ test('each of 200,000 lines from three hosts is stored once, although agents are
     await tier.signal(host.writer.name, 'KILL')
     await host.agent.process.exited
     host.agent = tier.startAgain(host.writer.name, host.number)
-    if (round % 4 !== 1) continue // a start of OpenSearch takes over a minute on a busy machine
     await server.kill()
     await server.startAgain()
   }

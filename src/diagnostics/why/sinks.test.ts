@@ -53,11 +53,11 @@ test.each<[string, Partial<SinkStatus>, string[]]>([
   expect(watchOf([{ ...WELL, ...changes }]).codes()).toEqual(codes)
 })
 
-test('lost lines are a warning for an hour, and stay in the status', async () => {
+test('lost lines are a warning for an hour, and stay in the status', () => {
   const own = [{ ...WELL, lostBytes: 3 * 2 ** 20 }]
   const { watch, clock, codes } = watchOf(own)
   expect(watch.warnings().map(toSentence)[0]).toContain('log.ship.otlp on lb has lost lines (3 MiB)')
-  await clock.advance(3_600_000)
+  clock.advance(3_600_000)
   expect(watch.reports()).toMatchObject([
     { needsLook: false, note: 'up to date; 3 MiB lost', target: 'https://logs.test/v1/logs' },
   ])

@@ -12,7 +12,7 @@ type DnsFrom = NonNullable<From['dns']>
 /** The addresses of an SRV target are asked for again after their TTL, but at the latest after this time. */
 const TARGET_MS_MAX = 30_000
 const LOOKUPS_MAX = 8
-/** Of a longer name, the first label names the server. */
+/** A server with a longer name is named by its first label. */
 const NAME_LENGTH_MAX = 48
 
 /** Lists the addresses of a name, or the targets of its SRV records. */
