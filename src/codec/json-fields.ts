@@ -124,7 +124,7 @@ export function oneOf<T extends string>(values: readonly T[]): JsonField<T> {
  */
 export function count(unit = 1): JsonField<number> {
   return {
-    write: value => Math.floor(value / unit),
+    write: value => Math.min(COUNT_MAX, Math.floor(value / unit)),
     read: json =>
       typeof json === 'number' && Number.isInteger(json) && json >= 0 && json <= COUNT_MAX
         ? json * unit

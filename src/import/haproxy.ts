@@ -161,7 +161,7 @@ function lostLogs(lines: readonly Line[]): string[] {
   if (log === undefined || !lines.some(({ words }) => words[0] === 'chroot')) return []
   return [
     `${log.where}: these logs no longer arrive, because /dev/log is not in the chroot. ` +
-      'Write "log stdout format raw local0" instead, and read them with: muster logs access',
+      'Write "log stdout len 4096 format raw local0" instead, and read them with: muster logs access',
   ]
 }
 

@@ -54,6 +54,8 @@ export interface SinkStatus {
   readonly shippedRecords: number
   /** Lines that were deleted before the sink had them. */
   readonly lostBytes: number
+  /** How often a log was found emptied or shortened. Lines may be lost then. */
+  readonly gapsWithoutSize?: number | undefined
   /** Records that the sink has refused for good, with its words about the last one. */
   readonly rejected?:
     | { readonly records: number; readonly reason: string; readonly agoMs: number }

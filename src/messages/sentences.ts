@@ -209,7 +209,9 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'sink-behind': ({ sink, hosts, behindMs, bytes }) =>
     say`log.ship.${sink} on ${hosts} is ${age(behindMs)} behind${ifKnown` (${size(bytes)})`}. Services and requests are not affected. If that grows, the sink is too slow or a service writes too much, and the oldest lines will be lost`,
   'sink-lost': ({ sink, hosts, bytes }) =>
-    say`log.ship.${sink} on ${hosts} has lost lines${ifKnown` (${size(bytes)})`}: they were deleted before the sink had them. It gets a record for each gap. To keep more lines, raise log.ship_max_bytes`,
+    bytes === 0
+      ? say`log.ship.${sink} on ${hosts} may lack lines, because a log was emptied or shortened, for example by a power failure. The sink gets a record that names the log`
+      : say`log.ship.${sink} on ${hosts} has lost lines${ifKnown` (${size(bytes)})`}: they were deleted before the sink had them. It gets a record for each gap. To keep more lines, raise log.ship_max_bytes`,
   'sink-rejects': ({ sink, hosts, records, problem }) =>
     say`log.ship.${sink} on ${hosts} has rejected ${count(records, 'record')} for good: ${problem}. The other lines go on, and muster logs shows what the host still has`,
   'scale-command-failed': ({ pool, replicas, problem, caller }) =>

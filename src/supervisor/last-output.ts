@@ -1,5 +1,7 @@
 /** Enough for a Java exception with many causes. */
 const CHARS_MAX = 64 * 1024
+/** `shift` copies a very long array. With 65,536 empty lines, that blocked the agent for seconds. */
+const LINES_MAX = 4_000
 
 /** The last lines that one instance has written. */
 export class LastOutput {
@@ -13,7 +15,8 @@ export class LastOutput {
   add(line: string): void {
     this.#lines.push(line)
     this.#chars += line.length + 1
-    while (this.#chars > CHARS_MAX) this.#chars -= (this.#lines.shift()?.length ?? 0) + 1
+    while (this.#chars > CHARS_MAX || this.#lines.length > LINES_MAX)
+      this.#chars -= (this.#lines.shift()?.length ?? 0) + 1
   }
 
   clear(): void {

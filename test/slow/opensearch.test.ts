@@ -137,7 +137,7 @@ listen logs
   expect(await server.count(INDICES, { match: { message: 'sesame' } })).toBe(0)
 })
 
-test('each of 200,000 lines from three hosts is stored once, although agents are killed ten times, and OpenSearch three times', {
+test('each of 200,000 lines from three hosts is stored once, although agents and OpenSearch are killed ten times', {
   timeout: 1_800_000,
 }, async () => {
   await using tier = await Tier.open()

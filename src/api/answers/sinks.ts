@@ -10,6 +10,7 @@ export const SinkReport = z
     behindMs: number.describe('The age of the oldest such line. 0 if there is none.'),
     shippedRecords: integer,
     lostBytes: integer.describe('The size of the lines that were deleted before the sink had them.'),
+    gapsWithoutSize: integer.optional().describe('How often a log was found emptied or shortened.'),
     lostAgoMs: number.optional().describe('The time since the last loss was noticed.'),
     rejected: z
       .object({ records: integer, reason: text, agoMs: number })

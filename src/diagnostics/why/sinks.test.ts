@@ -87,3 +87,9 @@ test('a balancer without a sink asks nobody', () => {
   const { watch, asked } = watchOf([], [WELL])
   expect([watch.reports(), asked.count]).toEqual([[], 0])
 })
+
+test('a log that was emptied is a warning, although the size of the loss is not known', () => {
+  const { watch } = watchOf([{ ...WELL, gapsWithoutSize: 1 }])
+  expect(watch.warnings().map(toSentence)).toEqual([expect.stringContaining('may lack lines')])
+  expect(watch.reports()).toMatchObject([{ note: 'up to date; lines may be lost' }])
+})

@@ -42,8 +42,8 @@ const ANSWER_VALID_MS = 45_000
 export class SinkWatch {
   readonly #deps: Deps
   readonly #heard = new Map<string, { readonly sinks: readonly ToldStatus[]; readonly atMs: number }>()
-  /** For each sink of this host: its lost bytes, and when they were last seen to grow. */
-  readonly #losses = new Map<string, { readonly bytes: number; readonly atMs: number }>()
+  /** For each sink of this host: its lost bytes plus its other gaps, and when that sum was last seen to grow. */
+  readonly #losses = new Map<string, { readonly sum: number; readonly atMs: number }>()
   #askedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: Deps) {
@@ -97,9 +97,10 @@ export class SinkWatch {
   #own(): (SinkStatus & ToldStatus)[] {
     const nowMs = Math.round(this.#deps.clock.nowMs())
     return this.#deps.own().map(status => {
-      const { sink, lostBytes: bytes } = status
-      if (bytes === 0) this.#losses.delete(sink)
-      else if (bytes !== this.#losses.get(sink)?.bytes) this.#losses.set(sink, { bytes, atMs: nowMs })
+      const { sink, lostBytes, gapsWithoutSize = 0 } = status
+      const sum = lostBytes + gapsWithoutSize
+      if (sum === 0) this.#losses.delete(sink)
+      else if (sum !== this.#losses.get(sink)?.sum) this.#losses.set(sink, { sum, atMs: nowMs })
       const loss = this.#losses.get(sink)
       return { ...status, lostAgoMs: loss && nowMs - loss.atMs }
     })
@@ -166,11 +167,19 @@ function isFailing({ failure, shippedRecords }: ToldStatus): boolean {
 }
 
 /** Returns for example `5 s behind (12 KiB); has failed for 5 s: no answer`. */
-function noteOf({ behindBytes, behindMs, lostBytes, rejected, failure }: ToldStatus): string {
+function noteOf({
+  behindBytes,
+  behindMs,
+  lostBytes,
+  lostAgoMs,
+  rejected,
+  failure,
+}: ToldStatus): string {
   const isCurrent = behindBytes === 0 || (behindMs < 1_000 && failure === undefined)
   return [
     isCurrent ? 'up to date' : `${formatAge(behindMs)} behind (${formatBytes(behindBytes)})`,
     lostBytes > 0 && `${formatBytes(lostBytes)} lost`,
+    lostBytes === 0 && lostAgoMs !== undefined && 'lines may be lost',
     rejected && `${formatCount(rejected.records, 'record')} rejected`,
     failure && say`has failed for ${formatAge(failure.forMs)}: ${failure.problem}`,
   ]

@@ -42,12 +42,12 @@ const CANNOT_READ =
 
 /**
  * Tells from which offset on a sink lacks the lines of a log, and how many bytes of them may stay.
- * Undefined: there is no sink.
+ * `shippedEnd` is the offset of the sink that is furthest. Undefined: there is no sink.
  */
 export type KeptLines = (
   path: string,
   generation: string,
-) => { readonly from: number; readonly bytesMax: number } | undefined
+) => { readonly shippedEnd: number; readonly from: number; readonly bytesMax: number } | undefined
 
 interface TailDeps {
   readonly clock: Clock
@@ -95,6 +95,8 @@ export class LogTail {
   /** True while the next poll follows at once. */
   #hasMore = false
   #isFinishing = false
+  /** The lines that were written while no agent ran are read. */
+  #hasCaughtUp = false
   /** True from a flood until all output is read. */
   #hasSkipped = false
   /** True while the log is too large because a sink lacks its lines. */
@@ -123,7 +125,7 @@ export class LogTail {
     this.#times = new LogTimes(timesPath(path), 'r+')
     this.#readOffset = Math.max(0, this.#times.end)
     // After a power failure, a sink can have lines that the file has lost. New lines must not get their ids.
-    const shippedEnd = this.#keptLines?.(path, this.#times.generation)?.from ?? 0
+    const shippedEnd = this.#keptLines?.(path, this.#times.generation)?.shippedEnd ?? 0
     if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd // looks like a truncation
     if (onLine !== undefined) this.#watch()
     this.#poll()
@@ -210,6 +212,7 @@ export class LogTail {
         this.#reserveSpace() // on a full disk, the other two fail
       }
       this.#hasFailed = false
+      this.#hasCaughtUp ||= !hasMore
       return hasMore
     } catch (failure) {
       if (!this.#hasFailed) this.#log.warn({ path: this.#path, error: messageOf(failure) }, CANNOT_READ)
@@ -283,7 +286,12 @@ export class LogTail {
   /** Records when the last lines were written. That can be long ago, if no agent was running. */
   #saveTime(): void {
     const offset = this.#reportedOffset
-    if (offset > this.#times.end) this.#times.append(offset, fstatSync(this.#fd).mtimeMs)
+    if (offset > this.#times.end) {
+      // The user of a service can set the mtime of its log, but not the ctime. The agent's own start changes the ctime.
+      const { mtimeMs, ctimeMs, uid } = fstatSync(this.#fd)
+      const mayBeForged = this.#hasCaughtUp && uid !== process.geteuid?.()
+      this.#times.append(offset, mayBeForged ? ctimeMs : Math.min(mtimeMs, ctimeMs))
+    }
     if (this.#endsLine) this.#times.endLine()
     this.#endsLine = false
   }

@@ -109,3 +109,21 @@ test('an answer that repeats a token or a password is quoted without them', asyn
   const client = new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers }))
   await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow('401: "Basic *** *** ***"')
 })
+
+test('a token that a good answer repeats can be hidden, and a request can have a lower limit', async () => {
+  const address = await serve(({ headers, url }, response) =>
+    response.end(JSON.stringify([url === '/' ? headers.authorization : 'x'.repeat(2 ** 21)])),
+  )
+  const connection = {
+    endpoints: [toEndpoint(address, 80, false)],
+    tls: {},
+    headers: { authorization: 'Bearer s3cret-token' },
+  }
+  const client = new HttpClient(systemClock, () => Promise.resolve(connection))
+  expect((await client.ask({ path: '/', signal, hidesSecrets: true }, Names)).value).toEqual([
+    'Bearer ***',
+  ])
+  await expect(client.ask({ path: '/long', signal, answerBytesMax: 2 ** 20 }, Names)).rejects.toThrow(
+    /more than 1 MiB$/,
+  )
+})

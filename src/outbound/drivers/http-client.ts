@@ -31,6 +31,10 @@ export interface HttpRequest {
   readonly headers?: Readonly<Record<string, string>>
   /** For the whole answer, also for a stream. Default: 10 s. */
   readonly timeoutMs?: number
+  /** For `ask`. Default: 32 MiB. */
+  readonly answerBytesMax?: number
+  /** Takes the secrets of the request also out of a good answer. Set it if people see words from that answer. */
+  readonly hidesSecrets?: boolean
   readonly signal: AbortSignal
 }
 
@@ -76,9 +80,11 @@ export class HttpClient {
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpAnswer<T>> {
     using exchange = await this.#open(request)
     try {
-      const { answer, endpoint } = exchange
-      const { text, isWhole } = await readUpTo(answer, ANSWER_BYTES_MAX)
-      if (!isWhole) throw tooLong(endpoint)
+      const { answer, endpoint, connection } = exchange
+      const { answerBytesMax = ANSWER_BYTES_MAX, hidesSecrets = false } = request
+      const read = await readUpTo(answer, answerBytesMax)
+      if (!read.isWhole) throw tooLong(endpoint, answerBytesMax)
+      const text = hidesSecrets ? withoutSecrets(read.text, connection) : read.text
       return {
         value: parse(text, schema, endpoint),
         text,
@@ -181,7 +187,7 @@ export class HttpClient {
         const { text } = await readUpTo(answer, ERROR_BYTES_MAX)
         throw new StatusError(endpoint, statusCode, withoutSecrets(text, connection), answer.headers)
       }
-      return { answer, endpoint, failed, [Symbol.dispose]: close }
+      return { answer, endpoint, connection, failed, [Symbol.dispose]: close }
     } catch (failure) {
       close()
       throw failed(failure)
@@ -232,8 +238,8 @@ async function readUpTo(answer: IncomingMessage, bytesMax: number) {
   return { text: Buffer.concat(chunks).toString(), isWhole: true }
 }
 
-function tooLong(endpoint: string): Error {
-  return new GarbageError(`${endpoint} answers more than ${ANSWER_BYTES_MAX / 2 ** 20} MiB`)
+function tooLong(endpoint: string, bytesMax = ANSWER_BYTES_MAX): Error {
+  return new GarbageError(`${endpoint} answers more than ${bytesMax / 2 ** 20} MiB`)
 }
 
 function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {

@@ -1,5 +1,5 @@
 import { type Deps, messageOf, sumOf } from '../../base/index.ts'
-import type { LogReader, LogRecord, LogSource, SourcePage } from '../../logs/index.ts'
+import type { LogReader, LogRecord, LogSource, SinkStatus, SourcePage } from '../../logs/index.ts'
 import type { HostLogs } from '../host-logs.ts'
 import { type PagePart, readPart } from '../log-page.ts'
 import {
@@ -29,6 +29,7 @@ export class AllLogs implements LogSource<LogRecord> {
   /** The positions after the last page, which the sink may not have yet. */
   #read: Positions | undefined
   #reportedLostBytes = 0
+  #gapsWithoutSize = 0
   /** The logs that had more lines than their part of the last page. */
   #busyCount = 1
   #turn = 0
@@ -66,12 +67,22 @@ export class AllLogs implements LogSource<LogRecord> {
     const busyCount = [...parts.values()].filter(({ more }) => more).length
     this.#busyCount = Math.max(1, busyCount)
     this.#read = positions
-    for (const { lostBytes = 0 } of lines) this.#reportedLostBytes += lostBytes
+    for (const { dataset, lostBytes } of lines)
+      if (lostBytes !== undefined) this.#reportedLostBytes += lostBytes
+      else if (dataset === 'gap') this.#gapsWithoutSize++
     return { lines, next: formatPositions(positions), more: busyCount > 0 }
   }
 
+  /** Names a log that cannot be read, so that its lines are not shipped. */
+  get unreadableLog(): string | undefined {
+    const names = this.#unreadable.size === 0 ? [] : this.#files.names()
+    return names.find(log => this.#unreadable.has(log))
+  }
+
   /** Measures the lines after the positions that the sink has confirmed. */
-  backlog(confirmed: Positions): { behindBytes: number; behindMs: number; lostBytes: number } {
+  backlog(
+    confirmed: Positions,
+  ): Pick<SinkStatus, 'behindBytes' | 'behindMs' | 'lostBytes' | 'gapsWithoutSize'> {
     const wallMs = this.#deps.clock.wallMs()
     const logs = this.#files.names().flatMap(
       log =>
@@ -89,6 +100,7 @@ export class AllLogs implements LogSource<LogRecord> {
       behindBytes: sumOf(logs, 'bytes'),
       behindMs: Math.round(Math.max(0, ...logs.map(({ ms }) => ms))),
       lostBytes: this.#reportedLostBytes + sumOf(logs, 'lostBytes'),
+      ...(this.#gapsWithoutSize > 0 && { gapsWithoutSize: this.#gapsWithoutSize }),
     }
   }
 

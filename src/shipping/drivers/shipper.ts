@@ -43,7 +43,11 @@ export class Shipper {
     const offsets = [...this.#copies.values()].map(copy =>
       offsetIn(generation, copy.positions.get(log)),
     )
-    return { from: Math.min(...offsets), bytesMax: this.#settings.ship_max_bytes }
+    return {
+      from: Math.min(...offsets),
+      shippedEnd: Math.max(...offsets),
+      bytesMax: this.#settings.ship_max_bytes,
+    }
   }
 
   /** Adds, changes and removes sinks. */

@@ -44,6 +44,7 @@ export class SinkCopy {
   readonly #deps: Deps
   #source: AllLogs | undefined
   #run: Run | undefined
+  #unreadableSinceMs: number | undefined
   #canSave = true
 
   constructor(name: string, files: LogFiles, deps: Deps) {
@@ -111,12 +112,14 @@ export class SinkCopy {
   status(): SinkStatus | undefined {
     if (this.#run === undefined || this.#source === undefined) return undefined
     const { sink, health } = this.#run
-    return {
-      sink: this.#name,
-      target: sink.name,
-      ...this.#source.backlog(this.positions),
-      ...health.status(),
-    }
+    const backlog = this.#source.backlog(this.positions)
+    const log = this.#source.unreadableLog
+    const nowMs = this.#deps.clock.nowMs()
+    this.#unreadableSinceMs = log === undefined ? undefined : (this.#unreadableSinceMs ?? nowMs)
+    const forMs = Math.round(nowMs - (this.#unreadableSinceMs ?? nowMs))
+    const status = { sink: this.#name, target: sink.name, ...backlog, ...health.status() }
+    if (log === undefined || status.failure !== undefined) return status
+    return { ...status, failure: { problem: `the log ${log} cannot be read`, forMs } }
   }
 
   async #save(position: string): Promise<void> {

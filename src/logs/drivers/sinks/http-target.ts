@@ -24,6 +24,8 @@ const SHORT_TEXT_LENGTH = 1_024
 const RETRY_AFTER_MS_MAX = 300_000
 /** The loop that calls a sink has a shorter deadline. */
 const ANSWER_MS_MAX = 60_000
+/** This is 2 KiB for each record of a batch. */
+const ANSWER_BYTES_MAX = 4 * 2 ** 20
 
 type Settings = Partial<
   NonNullable<ShipSettings['elasticsearch']> & NonNullable<ShipSettings['otlp']>
@@ -77,7 +79,10 @@ export class HttpTarget {
     if (this.#pause !== undefined && this.#clock.nowMs() < this.#pause.untilMs)
       throw this.#pause.failure
     try {
-      return await this.#client.ask({ timeoutMs: ANSWER_MS_MAX, ...request }, schema)
+      return await this.#client.ask(
+        { timeoutMs: ANSWER_MS_MAX, answerBytesMax: ANSWER_BYTES_MAX, hidesSecrets: true, ...request },
+        schema,
+      )
     } catch (failure) {
       if (failure instanceof StatusError && [429, 503].includes(failure.status))
         this.#pause = { untilMs: this.#clock.nowMs() + this.#retryAfterMs(failure), failure }

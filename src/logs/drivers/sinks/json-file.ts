@@ -41,6 +41,9 @@ async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Pro
     const stats = await file.stat()
     if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
     if (stats.nlink > 1) throw new Error(`${path} has a second name (a hard link); remove one of them`)
+    // In a shared directory, another user can make the file first, and then read all logs.
+    if (stats.uid !== process.geteuid?.() && stats.uid !== 0)
+      throw new Error(`${path} belongs to another user; remove it, or give it to the agent's user`)
     const size = await endWithWholeLine(file, stats.size)
     if (size > 0 && size + lines.length > max_bytes) return false
     await appendAll(file, lines, size)

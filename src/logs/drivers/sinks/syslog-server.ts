@@ -18,6 +18,7 @@ type Settings = NonNullable<ShipSettings['syslog']>
 const REFUSAL_MS = 250
 /** Firewalls forget a connection that is silent for some minutes. */
 const KEEPALIVE_MS = 30_000
+const BATCH_RECORDS_MAX = 500
 const CLOSE_MS = 1_000
 
 /** Keeps one connection. Each new one resolves the name and reads the certificates again. */
@@ -28,6 +29,8 @@ export function syslogServerSink(
   const server = parseSyslogUrl(settings.url)
   assert(server !== undefined, 'the schema checks the URL')
   let connection: Connection | undefined
+  /** The ids that the server has confirmed in a page that has failed later. So a slow server gets on. */
+  let confirmed = new Set<string>()
   return {
     name: settings.url,
     async write(records, signal) {
@@ -35,7 +38,14 @@ export function syslogServerSink(
         connection?.close()
         connection = new Connection(await prepareConnect(server, settings), server, clock)
       }
-      await connection.send(toSyslogMessages(records), signal)
+      const open = records.filter(({ id }) => !confirmed.has(id))
+      confirmed = new Set(records.filter(({ id }) => confirmed.has(id)).map(({ id }) => id))
+      for (let begin = 0; begin < open.length; begin += BATCH_RECORDS_MAX) {
+        const batch = open.slice(begin, begin + BATCH_RECORDS_MAX)
+        await connection.send(toSyslogMessages(batch), signal)
+        if (server.usesRelp) for (const { id } of batch) confirmed.add(id)
+      }
+      confirmed.clear()
     },
     close: () => connection?.close(),
   }
