@@ -11,7 +11,7 @@ import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
 import { type Balancing, haproxyProcessOf } from './balancer/balancing.ts'
 import { certificateReport } from './certificates/report.ts'
 import { toSentence } from '../messages/index.ts'
-import { quickReport, recentFailureOf, type Sources } from '../diagnostics/index.ts'
+import { quickReport, recentFailureOf, replacementOf, type Sources } from '../diagnostics/index.ts'
 
 interface StatusDeps {
   readonly node: string
@@ -61,9 +61,10 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
 /** In reports, `why` is a code with fields, and `reason` is its sentence. */
 function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   const { name, state, pid, restarts, endpoint, spec, difference, hasRelease } = service
-  // Without another reason, report an outdated configuration or a recent crash.
+  // Without another reason, report a replacement, an outdated configuration or a recent crash.
   const outdated = difference && ({ code: `service-${difference}` } as const)
-  const why = service.reason ?? outdated ?? recentCrashOf(service, nowMs)
+  const replacement = replacementOf(service, Math.max(0, nowMs - service.since))
+  const why = service.reason ?? replacement ?? outdated ?? recentCrashOf(service, nowMs)
   const reason = why && toSentence(why)
   return {
     name,

@@ -11,6 +11,7 @@ import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   type Drainer,
+  isBroken,
   PATIENT_DRAIN_MS,
   type ServiceStatus,
   stopDelayOf,
@@ -32,7 +33,7 @@ import { waitForTraefik } from './traefik.ts'
 
 /** Maximum wait for the last requests, after the service is out of traffic. */
 const OUT_MS = 5_000
-/** The same for a pool's last server whose open requests will not end soon. */
+/** The same for a hung server, or a pool's last server, whose open requests will not end soon. */
 const LAST_OUT_MS = 500
 /** After the stop signal, the last server has this time to end its open requests itself. */
 const CLOSE_AFTER_MS = 1_000
@@ -135,16 +136,17 @@ export class LeavingServices implements Drainer {
    */
   async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
     const { tags, serf, log, clock } = this.#deps
-    const { name, instance, endpoint, spec } = service
+    const { name, instance, endpoint, spec, replaceCause } = service
     if (endpoint === undefined || instance === undefined) return
     const address = { ip: instance.ip ?? serf.local().ip, port: endpoint.port }
     const place = { ...address, pool: endpoint.pool }
     const course: DrainCourse = { unfinished: 0, failedBefore: new Map() }
     this.courses.set(name, course)
-    const untilMs = clock.nowMs() + spec.stop.drain
+    const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
     let leavingTraefik: Promise<void> | undefined
     try {
-      const wasInTraffic = !tags.isDraining(service)
+      // A last server takes requests again while long ones are open, but a broken one must not.
+      const wasInTraffic = !tags.isDraining(service) && !isBroken(replaceCause)
       tags.drain(name, instance.id)
       const last = wasInTraffic
         ? await this.#drainIfLast(service, place, untilMs, course, signal)
@@ -161,7 +163,7 @@ export class LeavingServices implements Drainer {
       tags.withdraw(name, instance.id)
       leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
       if (signal.aborted || balancersIn(serf).length === 0) return
-      const outMs = isCut ? LAST_OUT_MS : OUT_MS
+      const outMs = isCut || isBroken(replaceCause) ? LAST_OUT_MS : OUT_MS
       const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
       course.unfinished = open ?? last?.open ?? 0
       // If gossip has ended meanwhile, the instance is killed after `stop.timeout`.

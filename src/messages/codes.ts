@@ -4,7 +4,13 @@ import type { TemporaryStorage } from '../base/index.ts'
 import type { NotableVisitors, HaproxyProblem } from '../haproxy/index.ts'
 import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
-import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
+import type {
+  CheckLimit,
+  ReadyAdvice,
+  ReleaseEnd,
+  ReplaceCause,
+  ServiceReason,
+} from '../supervisor/index.ts'
 import type { Cause } from '../placement/index.ts'
 import type { AddressProblem, HookFailure, Move, MoveRefusal } from '../vip/index.ts'
 
@@ -60,6 +66,8 @@ export type CodedMessage =
     }
   /** A replica is ready on its host, but balancers do not use it. */
   | { readonly code: 'replica-unreachable' }
+  /** The service is ready, and its previous instance was not well. */
+  | { readonly code: 'service-replaced'; readonly agoMs: number; readonly cause: ReplaceCause }
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
 

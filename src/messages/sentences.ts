@@ -8,6 +8,7 @@ import { ADDRESS_SENTENCES } from './addresses.ts'
 import type { CodedMessage, Sentences, TrafficNeed } from './codes.ts'
 import { CONTAINER_SENTENCES } from './containers.ts'
 import { age, count, ifKnown, quoteLine, say, share, size, utc } from './text.ts'
+import type { ReplaceCause } from '../supervisor/index.ts'
 import type { Cause } from '../placement/index.ts'
 
 /** A shell or a container engine reports a signal as 128 plus its number. */
@@ -102,6 +103,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'not-placed': 'HAProxy does not have it yet',
 
   'asked-to-stop': 'asked to stop',
+  'being-replaced': ({ cause }) => say`is replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
   exited: ({ status, orSignal, background, line, hasCrlf }) =>
     ifKnown`exit status ${status}, and process ${background} was left in the background and killed: the command must run in the foreground` ||
     say`${ifKnown`exit status ${status}` || 'ended, exit status unknown'}${ifKnown`, or ${orSignal}` || ifKnown` (${SIGNAL_STATUSES[say`${status}`]})`}${ifKnown`: ${quoteLine(line)}`}${hasCrlf === true ? CRLF : ''}`,
@@ -133,6 +135,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'service-adopted': 'kept running while there was no agent',
   'service-restarted': ({ agoMs, failure }) =>
     say`was started again ${age(agoMs)} ago, after: ${failure}`,
+  'service-replaced': ({ agoMs, cause }) =>
+    say`was replaced ${age(agoMs)} ago${ifKnown`, because ${replaceCauseText(cause)}`}`,
   'service-changed': 'will be drained and restarted',
   'service-gone': 'not in the configuration any more; it will be drained and stopped',
 
@@ -421,6 +425,13 @@ function nextOrder(retryInMs: number | undefined): string {
 
 function socketOutOfReach({ setting }: MissingSetting): string {
   return say`${setting} is missing in the template's section global: requests do not wait while no server is up, because HAProxy cannot open the agent's socket`
+}
+
+function replaceCauseText(cause: ReplaceCause | undefined): string | undefined {
+  if (cause?.code === 'memory-limit')
+    return say`it used ${size(cause.bytes)} of memory, and \`mem_limit\` is ${size(cause.limitBytes)}`
+  if (cause?.code === 'hung') return 'it hung'
+  return cause?.code === 'failing' ? 'it answered with errors' : undefined
 }
 
 /** Returns undefined for a cause that this version does not know. */

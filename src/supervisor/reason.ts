@@ -1,3 +1,5 @@
+import type { ReplaceCause } from './replacement.ts'
+
 /** Why a service is in its state. The agent makes a sentence from it. */
 export type ServiceReason = Cause & {
   /** The line of the service's output that explains its failure. */
@@ -8,6 +10,8 @@ export type ServiceReason = Cause & {
 
 type Cause =
   | { readonly code: 'asked-to-stop' }
+  /** The instance is not well, so a new one takes its place. */
+  | { readonly code: 'being-replaced'; readonly cause: ReplaceCause }
   /** The main process ended. `status` is undefined if an earlier agent started the process without a keeper, or if the keeper was killed. */
   | {
       readonly code: 'exited'

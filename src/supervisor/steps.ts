@@ -1,3 +1,4 @@
+import type { ReplaceCause } from './replacement.ts'
 import type { ServiceState } from './service-core.ts'
 import { canKeepRunning, type ServiceSpec, startsFirst } from './spec.ts'
 
@@ -16,6 +17,8 @@ export interface ManagedService {
   readonly hasNewConfig: boolean
   /** True if an operator has asked for a new instance. */
   readonly mustRestart: boolean
+  /** Set if the instance is replaced because it is not well. */
+  readonly replaceCause?: ReplaceCause | undefined
   /** True for a replica that the ring no longer needs. */
   readonly isSurplus?: boolean
   /** Why the next instance cannot be prepared. Undefined: it can, or nobody has tried. */
@@ -46,6 +49,7 @@ export type Difference = 'changed' | 'gone'
  *   readiness probe could reach the outdated service.
  * - Outdated services without traffic are stopped immediately. So are surplus replicas.
  * - With `port: auto`, a new instance starts first. The outdated one stops when that is ready.
+ * - An instance that is not well waits only for its own successor.
  * - Changed services with traffic are replaced one at a time. After that, services that are no
  *   longer wanted are stopped. Before each step, all new services must be ready. So a broken
  *   configuration stops at most one service.
@@ -79,10 +83,10 @@ export function nextSteps(
   // To replace a service, the supervisor removes it. It is missing until it is added again.
   const isOneMissing = wanted.some(({ name }) => !managed.some(({ spec }) => spec.name === name))
   // Outdated services outside `withTraffic` are stopping, or a step below stops or removes
-  // them.
-  const isOneStopping = outdated.some(
-    service => !withTraffic.includes(service) && service.isSurplus !== true,
-  )
+  // them. The long drain of a hung instance holds up nobody if its successor runs beside it.
+  const isOneStopping = outdated
+    .filter(({ replaceCause, spec }) => replaceCause === undefined || !startsFirst(spec))
+    .some(service => !withTraffic.includes(service) && service.isSurplus !== true)
   const isStepRunning = unready.length > 0 || isOneStopping || isOneMissing
   // One without an image must not hold up the others.
   const changed = withTraffic
@@ -100,11 +104,14 @@ export function nextSteps(
   const stopOrWait = (service: ManagedService): Step => {
     const { key, spec } = service
     if (canStopSafely && service.isSurplus === true) return stopOrRemove(service)
-    if (!canStopSafely || isStepRunning || !nextToStop.includes(service))
-      return { kind: 'wait-for-ready', key, unready }
-    const hasSuccessor = current.some(other => other.spec.name === spec.name)
+    const successor = current.find(other => other.spec.name === spec.name)
+    const isNext =
+      service.replaceCause === undefined
+        ? !isStepRunning && nextToStop.includes(service)
+        : successor === undefined || successor.state === 'ready'
+    if (!canStopSafely || !isNext) return { kind: 'wait-for-ready', key, unready }
     const next = wantedByName.get(spec.name)
-    const startsBeside = next !== undefined && startsFirst(next) && !hasSuccessor
+    const startsBeside = next !== undefined && startsFirst(next) && successor === undefined
     return startsBeside ? { kind: 'start-beside', key } : stopOrRemove(service)
   }
   return [...startSteps, ...withoutTraffic.map(stopOrRemove), ...withTraffic.map(stopOrWait)]
@@ -113,11 +120,11 @@ export function nextSteps(
 /** Returns undefined if the instance can keep running. */
 export function differenceFrom(
   wanted: ServiceSpec | undefined,
-  { spec, mustRestart }: Pick<ManagedService, 'spec' | 'mustRestart'>,
+  { spec, mustRestart, replaceCause }: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause'>,
 ): Difference | undefined {
   if (wanted === undefined) return 'gone'
   const isSame = wanted.keepWhenChanged === true || canKeepRunning(spec, wanted)
-  return isSame && !mustRestart ? undefined : 'changed'
+  return isSame && !mustRestart && replaceCause === undefined ? undefined : 'changed'
 }
 
 function startOrWait(

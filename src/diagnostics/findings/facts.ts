@@ -89,6 +89,8 @@ export const SERVICE = row({
   /** The last failure as a code, and the line of output that explains it. */
   failureCode: optional(text(SHORT_MAX) as JsonField<ServiceReason['code']>, 0),
   errorLine: optional(text(), 0),
+  /** For example `was replaced 3 s ago, because it hung`. */
+  replacement: optional(text(), 0),
 })
 /** A service, as the agent of its host sees it. */
 export type ServiceFacts = RowOf<typeof SERVICE> & {

@@ -313,6 +313,12 @@ const SITUATIONS: readonly Situation[] = [
     ['service app', '2 s ago', '1 restart'],
   ],
   [
+    'replaced',
+    'ok',
+    service({ replacement: 'was replaced 2 s ago, because it hung' }, {}),
+    ['app on', 'because it hung'],
+  ],
+  [
     'crash-loop',
     'wrong',
     service({ restarts: 7, stateAgeMs: 9 * 60_000, failure: 'exit status 1: "Error: x"' }, {}),

@@ -226,6 +226,7 @@ export const RULES: readonly Rule[] = [
   // servers in traffic
   ['restarted', c => recentRestarts(c) > 0 && !isCrashLoop(c)],
   ['crash-loop', isCrashLoop],
+  ['replaced', c => c.service?.replacement !== undefined],
   ['weight-zero', c => isReady(c) && (c.server?.weight === 0 || c.server?.haproxyWeight === 0)],
   ['slow', c => c.guard?.guard === 'slow server'],
   ['flapping', c => isFlappingInHaproxy(c) || recentFailures(c) >= FLAPS_MIN],

@@ -40,6 +40,14 @@ export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: n
   return state === 'ready' && stateAgeMs > RECENT_MS ? undefined : failure
 }
 
+/** Tells why a ready instance is being replaced, or why it has recently replaced another one. */
+export function replacementOf({ state, replaceCause, replaced }: ServiceStatus, stateAgeMs: number) {
+  if (state !== 'ready') return undefined
+  if (replaceCause !== undefined) return { code: 'being-replaced', cause: replaceCause } as const
+  if (replaced === undefined || stateAgeMs > RECENT_MS) return undefined
+  return { code: 'service-replaced', agoMs: stateAgeMs, cause: replaced } as const
+}
+
 function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {
   const { name: node, ip } = sources.serf.local()
   const matches = ({ name, endpoint, owner, spec }: ServiceStatus) => {
@@ -53,6 +61,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
     const { pid, reason, endpoint, lastLines } = service
     const stateAgeMs = Math.max(0, sources.clock.wallMs() - service.since)
     const failure = recentFailureOf(service, stateAgeMs)
+    const replacement = replacementOf(service, stateAgeMs)
     return {
       ...service,
       node,
@@ -62,6 +71,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
         failure === undefined || failure.reason === reason ? undefined : toSentence(failure.reason),
       failureCode: failure?.reason.code,
       errorLine: failure?.reason.line,
+      replacement: replacement && toSentence(replacement),
       pool: endpoint?.pool,
       port: endpoint?.port,
       reason: reason && toSentence(reason),

@@ -12,6 +12,7 @@ import { LaunchError } from '../errors.ts'
 import { type Failure, linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
+import { isBroken, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import {
@@ -50,6 +51,10 @@ export interface ServiceStatus {
   readonly wasReady?: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
   readonly difference: Difference | undefined
+  /** Set while this instance is replaced because it is not well. */
+  readonly replaceCause?: ReplaceCause | undefined
+  /** Why the previous instance was replaced, if it was not well. */
+  readonly replaced?: ReplaceCause | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
   /** Undefined if the service is not announced to balancers. */
@@ -103,6 +108,8 @@ export class Service implements ManagedService {
   spec: ServiceSpec
   hasNewConfig: boolean
   mustRestart = false
+  replaceCause: ReplaceCause | undefined
+  replaced: ReplaceCause | undefined
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false
@@ -181,6 +188,8 @@ export class Service implements ManagedService {
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
       difference: this.#difference,
+      replaceCause: this.replaceCause,
+      replaced: this.replaced,
       spec,
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
@@ -209,7 +218,15 @@ export class Service implements ManagedService {
     this.#turn?.abort()
     this.hurry()
     this.mustRestart = true
-    this.#runtime.saveRecord(this)
+    this.#saveRecord()
+    this.#deps.onChange(this.status)
+  }
+
+  /** Makes the supervisor replace the instance, because it is not well. */
+  replace(cause: ReplaceCause): void {
+    if (isBroken(cause)) this.#turn?.abort()
+    this.replaceCause = cause
+    this.#saveRecord()
     this.#deps.onChange(this.status)
   }
 
@@ -228,7 +245,8 @@ export class Service implements ManagedService {
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
   async waitForTurn(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#turn?.abort()
-    if (!this.wasReady || this.state !== 'ready' || this.isSurplus) return
+    if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
+      return
     const turn = new AbortController()
     this.#turn = turn
     const signals = limit === undefined ? [turn.signal] : [turn.signal, limit]
@@ -257,9 +275,11 @@ export class Service implements ManagedService {
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
     const { stop } = this.spec
-    const settings = this.#patience ? { ...stop, drain: Math.max(stop.drain, PATIENT_DRAIN_MS) } : stop
+    const cause = this.replaceCause
+    const usualMs = this.#patience ? Math.max(stop.drain, PATIENT_DRAIN_MS) : stop.drain
+    const settings = { ...stop, drain: isBroken(cause) ? cause.drainMs : usualMs }
     const options = { drain: drainer !== undefined, timeoutMs, settings }
-    this.#apply(this.#core.stop(this.#nowMs(), options))
+    this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
 
   /** Ends the supervision, but not the process. `remove` also deletes the service's files. */
@@ -397,6 +417,7 @@ export class Service implements ManagedService {
   #onEnd(reason: ServiceReason): void {
     this.#instance = undefined
     this.wasReady = false
+    this.replaced = undefined
     this.#probeAbort.abort()
     this.#probeAbort = new AbortController()
     this.#drainAbort.abort()
@@ -498,8 +519,14 @@ export class Service implements ManagedService {
     if (state === 'ready') this.wasReady = true
     if (state !== this.#lastState) this.#onNewState(state)
     this.#noteEnd()
-    this.#runtime.saveRecord(this)
+    this.#saveRecord()
     this.#deps.onChange(this.status)
+  }
+
+  /** The next agent completes a replacement like a restart. */
+  #saveRecord(): void {
+    const mustRestart = this.mustRestart || this.replaceCause !== undefined
+    this.#runtime.saveRecord({ wasReady: this.wasReady, mustRestart })
   }
 
   #onNewState(state: ServiceState): void {

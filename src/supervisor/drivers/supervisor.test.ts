@@ -1019,6 +1019,43 @@ test('with port: auto, a new instance is ready on another port before the old on
   expect(successor.blockedChange()?.outdated).toEqual(['web']) // its file names begin with web.2
 })
 
+const readyInstance = async (supervisor: Supervisor, name: string, other?: string) =>
+  (
+    await reached(
+      supervisor,
+      status => status.name === name && status.state === 'ready' && status.instance?.id !== other,
+    )
+  ).instance?.id as string
+
+test.each(['auto', 'fixed'])(
+  'a hung instance with a port that is %s is replaced without a turn, and killed after its short drain',
+  async port => {
+    const script =
+      'process.on("SIGTERM", () => 0); net.createServer().listen(process.env.PORT, "127.0.0.1"); setTimeout(process.exit, 60000)'
+    const place = port === 'auto' ? { hasAutoPort: true } : { port: await freePort() }
+    const web = makeServiceSpec('web', ['node', '-e', script], { ...place, stop: stops(100) })
+    const supervisor = await supervise(web)
+    const old = await readyInstance(supervisor, 'web')
+    // This change never ends, so it would hold up a restart.
+    await supervisor.setServices('configuration', [web, makeServiceSpec('bad', ['false'], { port: 9 })])
+    let atDrain: readonly ServiceStatus[] = []
+    supervisor.setDrainer({
+      waitForTurn: () => new Promise(() => undefined),
+      drain: async () => void (atDrain = supervisor.replicasOf('web')),
+    })
+    const cause = { code: 'hung', drainMs: 0 } as const
+    expect([old, old, 'unknown'].map(id => supervisor.replace(id, cause))).toEqual([true, false, false])
+    const next = await readyInstance(supervisor, 'web', old)
+    await supervisor.waitUntil(() => supervisor.replicasOf('web').length === 1)
+    expect(atDrain).toMatchObject([
+      { state: 'stopping', reason: { code: 'being-replaced', cause } },
+      ...(port === 'auto' ? [{ state: 'ready' }] : []),
+    ])
+    expect(supervisor.replicasOf('web')).toMatchObject([{ replaced: cause, failure: undefined }])
+    expect(supervisor.replace(next, cause)).toBe(false) // the backoff
+  },
+)
+
 test('a service does not start while another program has its port, whose answers would pass the readiness check', async () => {
   const other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')

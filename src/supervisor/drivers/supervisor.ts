@@ -12,6 +12,7 @@ import {
 } from '../../base/index.ts'
 import { DockerClient, pullImage } from '../../docker/index.ts'
 import { AlreadySupervisedError, StateDirError } from '../errors.ts'
+import { isBroken, ReplaceBackoff, type ReplaceCause } from '../replacement.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import {
   type Owner,
@@ -22,6 +23,7 @@ import {
   replicaNumber,
   replicaSpec,
   type ServiceSpec,
+  startsFirst,
 } from '../spec.ts'
 import { type Difference, differenceFrom, nextSteps, type Step } from '../steps.ts'
 import { ContainerRuntime } from './container/container-runtime.ts'
@@ -57,6 +59,8 @@ const PULL_RETRY_MS = 5_000
 const NO_IMAGE = 'the old instance keeps running, because there is no image for a new one; trying again'
 /** Maximum wait for the containers that an earlier agent has started. */
 const ENGINE_MS_MAX = 5_000
+/** Maximum time that an instance near its `mem_limit` waits for a server of another host. */
+const LEAK_TURN_MS = 60_000
 /** Maximum wait for the previous agent, which may still be stopping. */
 const LOCK_WAIT_MS = 2000
 
@@ -129,6 +133,7 @@ export class Supervisor implements AsyncDisposable {
   readonly #engine: DockerClient
   /** Outdated services whose next instance has no image. The next try follows soon. */
   readonly #withoutImage = new Set<Service>()
+  readonly #replaceBackoff = new ReplaceBackoff()
   /** Aborted when this supervisor ends. */
   readonly #ended = new AbortController()
 
@@ -316,6 +321,28 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
+   * Replaces a ready instance that is not well, in the same steps as `restart`. The successor is what a
+   * crash would start. A hung or failing instance waits for no turn, but its replica has a backoff.
+   * Replicas near their `mem_limit` take turns, and have no backoff, because a leak does not wait.
+   * @returns false if nothing is done now. The caller may ask again
+   */
+  replace(instanceId: string, cause: ReplaceCause): boolean {
+    const service = [...this.#services.values()].find(
+      ({ status }) => status.instance?.id === instanceId,
+    )
+    if (service === undefined || !this.#canReplace(service)) return false
+    const { name, pid } = service.status
+    const isAllowed = isBroken(cause)
+      ? this.#replaceBackoff.take(name, this.#deps.clock.nowMs())
+      : !this.#isReplacingReplicaOf(service.spec)
+    if (!isAllowed) return false
+    const reason = { code: 'being-replaced', cause }
+    this.#deps.log.warn({ service: name, pid, reason }, 'a service is not well')
+    service.replace(cause)
+    return true
+  }
+
+  /**
    * Starts the command `release` of a service. Its output goes into the service's log.
    * @returns undefined if that command still runs, or if the supervisor is ending
    * @throws StateDirError
@@ -411,6 +438,25 @@ export class Supervisor implements AsyncDisposable {
     return [...this.#services.values()].filter(({ spec }) => spec.name === name)
   }
 
+  #canReplace({ owner, state, spec, status, replaceCause }: Service): boolean {
+    const isLeaving =
+      status.difference === 'gone' || status.isSurplus === true || isBroken(replaceCause)
+    const isEnding = this.#closing !== undefined || this.#stoppedOwners.has(owner)
+    return state === 'ready' && spec.restart.when !== 'never' && !isLeaving && !isEnding
+  }
+
+  /** True from the moment that a replica of this service is replaced, until its successor is ready. */
+  #isReplacingReplicaOf({ name, replicaOf = name }: ServiceSpec): boolean {
+    return [...this.#services.values()]
+      .filter(({ spec }) => (spec.replicaOf ?? spec.name) === replicaOf)
+      .some(({ spec, state, replaceCause, replaced, hasNewConfig, isSurplus, status }) => {
+        if (isSurplus) return false
+        if (state === 'stopping' || state === 'stopped') return !startsFirst(spec) || !status.difference
+        if (state === 'ready') return replaceCause !== undefined
+        return replaced !== undefined || hasNewConfig
+      })
+  }
+
   /** Takes what runs under a replica's name as a replica, so that a change to `scale` restarts nothing. */
   #findReplicas(configured: readonly ServiceSpec[], recorded: readonly string[]): void {
     const templatesIn = (specs: readonly ServiceSpec[]) =>
@@ -461,9 +507,13 @@ export class Supervisor implements AsyncDisposable {
     specs: ReadonlyMap<string, ServiceSpec>,
     owner: Owner,
     hasNewConfig: boolean,
+    replaced?: ReplaceCause,
   ): Promise<void> {
     const added = [...specs].map(([key, spec]) => this.#make(key, spec, owner, hasNewConfig))
-    for (const service of added) this.#services.set(service.key, service)
+    for (const service of added) {
+      service.replaced = replaced
+      this.#services.set(service.key, service)
+    }
     // No service starts before all are adopted, because an adopted one could use the same port.
     await this.#waitForEngine(Promise.all(added.map(({ adopting }) => adopting)))
     const containers = this.#begin(added.filter(({ spec }) => spec.image !== undefined))
@@ -614,7 +664,8 @@ export class Supervisor implements AsyncDisposable {
     this.#schedule()
     if (!hasImage) return
     const drainer = service.wasReady ? this.#drainer : undefined
-    if (drainer !== undefined) await service.waitForTurn(drainer)
+    const limit = service.replaceCause && AbortSignal.timeout(LEAK_TURN_MS)
+    if (drainer !== undefined) await service.waitForTurn(drainer, limit)
     // While the service waited, the configuration or the agent's own state may have changed.
     const { difference, pid, name } = service.status
     if (difference === undefined || this.#stoppedOwners.has(service.owner)) return
@@ -629,7 +680,8 @@ export class Supervisor implements AsyncDisposable {
   /** Pulls the image of the next instance while the old one still runs. @returns false after an error */
   async #hasImageForSuccessor(service: Service): Promise<boolean> {
     const next = this.#wanted.get(service.owner)?.find(({ name }) => name === service.spec.name)
-    if (next?.image === undefined || service.state !== 'ready') return true
+    if (next?.image === undefined || service.state !== 'ready' || !hasNewConfigAfter(service, next))
+      return true
     try {
       await this.pullImageOf(next, next.pull_policy === 'always')
       service.successorProblem = undefined
@@ -668,8 +720,10 @@ export class Supervisor implements AsyncDisposable {
     const hasSuccessor = this.#named(name).some(service => service !== outdated)
     if (wanted === undefined || hasSuccessor) return
     const key = this.#services.has(name) ? `${name}.2` : name
-    await this.#add(new Map([[key, wanted]]), owner, true).catch((failure: unknown) =>
-      this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a service'),
+    const hasNewConfig = hasNewConfigAfter(outdated, wanted)
+    await this.#add(new Map([[key, wanted]]), owner, hasNewConfig, outdated.replaceCause).catch(
+      (failure: unknown) =>
+        this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a service'),
     )
   }
 
@@ -719,6 +773,11 @@ const STOP_REASONS = {
   surplus: 'a replica is no longer needed here; draining and stopping it',
   gone: 'a service is no longer configured; draining and stopping it',
 } as const
+
+/** False if an instance is replaced only because it is not well. Then no newer image is pulled. */
+function hasNewConfigAfter({ spec, mustRestart, replaceCause }: Service, next: ServiceSpec): boolean {
+  return replaceCause === undefined || differenceFrom(next, { spec, mustRestart }) !== undefined
+}
 
 function makeDirectories(config: SupervisorConfig): void {
   for (const path of [config.stateDir, config.runDir]) {

@@ -27,6 +27,11 @@ export const SERVICE_DIAGNOSES = {
     },
   },
   restarted: { severity: 'ok', isEvent: true, sentence: restartedSentence },
+  replaced: {
+    severity: 'ok',
+    isEvent: true,
+    sentence: ({ service }) => say`${service?.name} on ${service?.node} ${service?.replacement}`,
+  },
   crashed: {
     severity: 'wrong',
     isCertain: true,

@@ -1,0 +1,34 @@
+/** Why and how often Muster replaces an instance that runs, but is not well. */
+
+/** `drainMs` is the longest wait for the instance's open requests, in place of `stop.drain`. */
+export type ReplaceCause =
+  | { readonly code: 'memory-limit'; readonly bytes: number; readonly limitBytes: number }
+  | { readonly code: 'hung' | 'failing'; readonly drainMs: number }
+
+const PAUSE_MS_MIN = 30_000
+const PAUSE_MS_MAX = 1_800_000
+/** If no replacement follows for this time after the end of a pause, the next pause is the shortest again. */
+const FORGET_MS = 1_800_000
+
+/** True if the instance is of no use to its pool. Then it waits for no turn. */
+export function isBroken(
+  cause: ReplaceCause | undefined,
+): cause is Extract<ReplaceCause, { readonly drainMs: number }> {
+  return cause !== undefined && cause.code !== 'memory-limit'
+}
+
+/** Doubles the pause between two replacements of a replica, because a new instance does not repair every fault. */
+export class ReplaceBackoff {
+  readonly #pauses = new Map<string, { readonly lengthMs: number; readonly untilMs: number }>()
+
+  /** Begins the next pause of a replica. @returns false if its last pause has not ended */
+  take(name: string, nowMs: number): boolean {
+    for (const [other, { untilMs }] of this.#pauses)
+      if (nowMs >= untilMs + FORGET_MS) this.#pauses.delete(other)
+    const last = this.#pauses.get(name)
+    if (last !== undefined && nowMs < last.untilMs) return false
+    const lengthMs = last === undefined ? PAUSE_MS_MIN : Math.min(PAUSE_MS_MAX, 2 * last.lengthMs)
+    this.#pauses.set(name, { lengthMs, untilMs: nowMs + lengthMs })
+    return true
+  }
+}
