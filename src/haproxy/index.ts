@@ -22,6 +22,8 @@ export type { BalancerSettings, FrontendSettings, PoolSettings } from './config/
 export {
   type CountRequests,
   countTunnels,
+  longSessions,
+  serverCounters,
   oldWorkerCounters,
   type NotableVisitors,
   notableVisitors,
@@ -41,7 +43,12 @@ export {
 } from './config/errors.ts'
 export type { CheckChange } from './apply/decisions.ts'
 export type { DriftReport } from './apply/drift.ts'
-export type { BackendCounters, ServerStatistics } from './runtime/statistics.ts'
+export type {
+  BackendCounters,
+  LongSessions,
+  ServerCounters,
+  ServerStatistics,
+} from './runtime/statistics.ts'
 export type { Order, Preview } from './apply/reconciler.ts'
 export type { Cause, Receipt } from './apply/receipts.ts'
 export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'

@@ -6,7 +6,15 @@ import { PoolCounter } from './pool-counter.ts'
 
 function backend(name: string, counters: Partial<BackendCounters>): BackendCounters {
   const errors = { errors: 0, unanswered: 0, clientAborts: 0, responseErrors: 0, serverAborts: 0 }
-  const others = { open: 0, servers: 2, requests: 0, answers: 0, queued: 0, responseMs: 0 }
+  const others = {
+    isHttp: true,
+    open: 0,
+    servers: 2,
+    requests: 0,
+    answers: 0,
+    queued: 0,
+    responseMs: 0,
+  }
   return { backend: name, ...errors, ...others, ...counters }
 }
 

@@ -27,6 +27,7 @@ const mayImport: Record<string, readonly string[]> = {
   ledger: [],
   dashboard: ['api'],
   messages: ['vip', 'placement', 'acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
+  metrics: ['messages', 'api', 'haproxy', 'supervisor', 'logs', 'codec', 'base'],
   config: [
     'logs',
     'placement',
@@ -82,6 +83,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   scaling: [
+    'metrics',
     'cluster',
     'config',
     'messages',
@@ -124,6 +126,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   diagnostics: [
+    'metrics',
     'providers',
     'vip',
     'scheduler',
@@ -145,6 +148,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   agent: [
+    'metrics',
     'shipping',
     'vip',
     'scheduler',

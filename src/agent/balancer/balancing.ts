@@ -50,6 +50,7 @@ import { copyAccessLog } from './copy-access-log.ts'
 import { AccessLogReader, TrafficCounts, TrafficMeter } from '../../diagnostics/index.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
+import { Metrics } from '../../metrics/index.ts'
 import { type GuestRefusal, type Warning, logWithSentences, toSentence } from '../../messages/index.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
@@ -71,6 +72,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly notableVisitors: () => Promise<NotableVisitors>
   readonly accessLog: AccessLogReader
+  readonly metrics: Metrics
 }
 
 /** The balancer's settings, with the text of the user's template. */
@@ -87,6 +89,7 @@ export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
   readonly traffic: TrafficMeter
+  readonly metrics: Metrics
   readonly countRequests: BalancerForDrains['countRequests']
   /** @throws RuntimeSocketError */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
@@ -118,6 +121,7 @@ export class Balancing implements BalancerForDrains {
     this.#deps = deps
     this.#settingsChanges = new Listeners('settings', deps.log)
     this.balancer = deps.balancer
+    this.metrics = deps.metrics
     this.countRequests = deps.countRequests
     this.serverStatistics = deps.serverStatistics
     this.drains = new BalancerDrains(this, deps)
@@ -487,6 +491,13 @@ export async function startBalancing(
     serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),
     notableVisitors: () => haproxy.notableVisitors(paths, clock),
     accessLog: new AccessLogReader(supervisor, balancer),
+    metrics: new Metrics({
+      clock,
+      log,
+      balancer,
+      serverCounters: () => haproxy.serverCounters(paths, clock, endpointsOf),
+      longSessions: () => haproxy.longSessions(paths, clock),
+    }),
   })
   scope.defer(balancer.onReceipt(receipt => void balancing.recordStarts(receipt)))
   await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained

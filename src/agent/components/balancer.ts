@@ -43,6 +43,7 @@ export async function startBalancer(
     providers &&
     (await startBalancing(config, inForce, { ...node, providers }, scope, signal))
   if (balancing !== undefined) await dashboard.listenForHaproxy()
+  await balancing?.metrics.start(scope)
   // Not while a rollback is in force, because `record` would end it.
   if (config.balancer && !generations.rolledBackTo) await generations.record(config.balancer, 'start')
   const reportDeps = {

@@ -4,6 +4,7 @@ import type { BackendCounters } from '../../haproxy/index.ts'
 import { TrafficMeter } from './traffic-meter.ts'
 
 const ZERO = {
+  isHttp: true,
   requests: 0,
   errors: 0,
   unanswered: 0,

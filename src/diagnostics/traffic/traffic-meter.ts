@@ -343,7 +343,7 @@ function timedIn({ any }: LoggedRequests, poolOf: MeterDeps['poolOfBackend']): T
 }
 
 function countsSince(before: BackendCounters | undefined, now: BackendCounters) {
-  const since = (name: Exclude<keyof BackendCounters, 'backend'>) =>
+  const since = (name: Exclude<keyof BackendCounters, 'backend' | 'isHttp'>) =>
     Math.max(0, now[name] - (before?.[name] ?? 0))
   const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
   const clientAborts = since('clientAborts')

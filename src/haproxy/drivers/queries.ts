@@ -3,7 +3,11 @@ import { VISITORS_TABLE } from '../config/config.ts'
 import { NEARLY_FULL } from '../file/visitors.ts'
 import {
   type BackendCounters,
+  type LongSessions,
+  type ServerCounters,
   type ServerStatistics,
+  parseLongSessions,
+  parseServers,
   parseBackends,
   parseStatistics,
   parseTunnels,
@@ -42,6 +46,28 @@ export function serverStatistics(
       const address = endpointsOf?.(`${row.backend}/${row.server}`)?.[0]
       return address === undefined ? row : { ...row, address }
     }),
+  )
+}
+
+/** Reads the counters of all servers in the current worker. @throws RuntimeSocketError */
+export function serverCounters(
+  sockets: Sockets,
+  clock: Clock,
+  endpointsOf: EndpointsOf,
+): Promise<{ readonly pid: number | undefined; readonly servers: readonly ServerCounters[] }> {
+  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => ({
+    pid: numberIn(await session.command('show info'), 'Pid'),
+    servers: parseServers(await session.command(SHOW_STATISTICS)).map(row => {
+      const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
+      return address === undefined ? row : { ...row, address }
+    }),
+  }))
+}
+
+/** Counts the long sessions of each `backend/server`. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */
+export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string, LongSessions>> {
+  return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
+    parseLongSessions(await session.command('show sess')),
   )
 }
 

@@ -65,10 +65,10 @@ export function parseBackends(csv: string): BackendCounters[] {
 function countersOf(row: StatRow) {
   const count = (column: string) => numberIn(row(column))
   const isHttp = row('mode') === 'http'
-  const answered = ['1xx', '2xx', '3xx', '4xx', '5xx', 'other'].map(kind => count(`hrsp_${kind}`))
   const ended = count('stot') - count('scur')
   return {
     backend: row('pxname'),
+    isHttp,
     /** Requests and tunnels that are open now, also requests that wait. In mode tcp: connections. */
     open: count('scur'),
     /** Servers that take new requests. */
@@ -78,9 +78,9 @@ function countersOf(row: StatRow) {
     /** Answers with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
     errors: isHttp ? count('hrsp_5xx') : count('econ'),
     /** Requests whose connection HAProxy has closed without an answer. No column counts them. */
-    unanswered: isHttp ? ended - answered.reduce((sum, count) => sum + count) : 0,
+    unanswered: isHttp ? ended - answersIn(row) : 0,
     /** Answers from a server or from HAProxy. A client that leaves can get a 400 that it never sees. */
-    answers: isHttp ? answered.reduce((sum, count) => sum + count) : ended,
+    answers: isHttp ? answersIn(row) : ended,
     /** Requests whose client has left before the end of the answer. */
     clientAborts: isHttp ? count('cli_abrt') : 0,
     /** An answer that breaks off counts in both. Other events count in only one of them. */
@@ -91,6 +91,75 @@ function countersOf(row: StatRow) {
     /** Average time until the answer began, ms, over the last 1024 requests. */
     responseMs: count('rtime'),
   }
+}
+
+/** The counters of a server in `show stat`. They restart at 0 with each reload, but not if a slot gets another address. */
+export type ServerCounters = Readonly<ReturnType<typeof serverCountersOf>>
+
+/** Reads the counters from the answer to `SHOW_STATISTICS`. */
+export function parseServers(csv: string): ServerCounters[] {
+  return statRows(csv).map(serverCountersOf)
+}
+
+function serverCountersOf(row: StatRow) {
+  const count = (column: string) => numberIn(row(column))
+  const isHttp = row('mode') === 'http'
+  return {
+    backend: row('pxname'),
+    server: row('svname'),
+    /** `ip:port`. Empty if HAProxy does not tell it. */
+    address: row('addr'),
+    status: row('status'),
+    isHttp,
+    isBackup: row('bck') === '1',
+    open: count('scur'),
+    queued: count('qcur'),
+    maxconn: count('slim') || undefined,
+    requests: count('stot'),
+    /** Answers that have begun. In mode tcp: connections. */
+    answers: isHttp ? answersIn(row) : count('stot'),
+    errors: count('hrsp_5xx'),
+    broken: count('eresp'),
+    connectErrors: count('econ'),
+    retries: count('wretr'),
+    meanMs: count('rtime'),
+  }
+}
+
+const ANSWER_COLUMNS = ['1xx', '2xx', '3xx', '4xx', '5xx', 'other'].map(kind => `hrsp_${kind}`)
+
+function answersIn(row: StatRow): number {
+  return ANSWER_COLUMNS.reduce((sum, column) => sum + numberIn(row(column)), 0)
+}
+
+/** The sessions of a server that wait for no answer any more. No counter has them. */
+export interface LongSessions {
+  /** WebSockets, for example. */
+  readonly tunnels: number
+  /** Answers that have begun, such as event streams and downloads. */
+  readonly streams: number
+}
+
+/** HAProxy's analyser `AN_RES_HTTP_XFER_BODY`. It runs from the headers of an answer to its end. */
+const FORWARDS_BODY = 0x400_0000
+
+/**
+ * Counts the long sessions of each `backend/server` in the answer to `show sess`. In a tunnel, HAProxy analyses
+ * neither direction any more (`an=00h`; seen in versions 2.6 and 3.2). All sessions of mode tcp look so.
+ */
+export function parseLongSessions(sessions: string): Map<string, LongSessions> {
+  const found = new Map<string, LongSessions>()
+  const lines = sessions.matchAll(
+    / be=(\S+) srv=(\S+) .* rq\[[^\]]*an=(\w+)h[^\]]*\] rp\[[^\]]*an=(\w+)h/g,
+  )
+  for (const [, backend, server, request, answer = ''] of lines) {
+    const { tunnels = 0, streams = 0 } = found.get(`${backend}/${server}`) ?? {}
+    found.set(`${backend}/${server}`, {
+      tunnels: tunnels + Number(request === '00' && answer === '00'),
+      streams: streams + Number((Number.parseInt(answer, 16) & FORWARDS_BODY) !== 0),
+    })
+  }
+  return found
 }
 
 /**
