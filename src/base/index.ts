@@ -67,7 +67,7 @@ export {
   portHolder,
   portHolders,
 } from './drivers/port-holder.ts'
-export { probe, PROBE_FAILURES, type ProbeTarget } from './drivers/probe.ts'
+export { probe, PROBE_FAILURES, type ProbeResult, type ProbeTarget } from './drivers/probe.ts'
 export { FileLock, lockFile, lockHolders, waitForLock } from './drivers/lock.ts'
 export {
   bootId,

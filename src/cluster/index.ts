@@ -34,6 +34,7 @@ export {
 } from './tags/overrides.ts'
 export {
   balancerViewIn,
+  concurrenciesIn,
   downTags,
   drainsTags,
   drainsVersionIn,

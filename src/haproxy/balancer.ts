@@ -39,15 +39,18 @@ import {
   type Liveness,
   type MemberStates,
   NO_SITE_POOL,
+  type Outlier,
   type PoolLists,
   poolOf,
   type Reason,
   refusalOf,
   type Server,
+  serverKey,
   type Source,
   type WantedServer,
 } from '../pool/index.ts'
 import { FileRepair, isNotRunning } from './apply/file-repair.ts'
+import type { TrafficSample } from './apply/connection-limits.ts'
 import type { CheckChange } from './apply/decisions.ts'
 import type { Order, Preview, Reconciler } from './apply/reconciler.ts'
 import type { Author, Cause, Receipt } from './apply/receipts.ts'
@@ -97,7 +100,7 @@ export interface BalancerStatus {
     readonly staticServers: readonly StaticServerStatus[]
     /** True if the template has all of them `disabled`. */
     readonly isDisabled?: boolean | undefined
-    /** Retries since HAProxy's last start or reload. Updated every 5 s, less often from 1,000 servers. */
+    /** Retries since this agent's start or HAProxy's last reload. */
     readonly retries: number
     /** Number of requests that wait for a server. */
     readonly waiting: number
@@ -144,6 +147,8 @@ interface ServerListOptions {
   readonly members?: MemberStates
   /** The pools that take servers from lists. */
   readonly lists?: ReadonlyMap<string, PoolLists>
+  /** Maps a pool to the requests that a replica of its service works on at once. */
+  readonly concurrencies?: ReadonlyMap<string, number>
   /** Why the list may have changed, for the receipt. */
   readonly causes?: readonly Cause[]
 }
@@ -225,10 +230,30 @@ export class Balancer implements AsyncDisposable {
     const { reconciler } = this.#parts
     if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
     reconciler.decisions.table.lists = options.lists ?? new Map()
+    reconciler.limits.concurrencies = options.concurrencies ?? new Map()
     const valid = servers.slice(0, SERVERS_MAX).filter(server => this.#acceptServer(server))
     this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
     reconciler.setServers(valid, options.members, options.causes)
     this.wake()
+  }
+
+  /** Judges the servers by their traffic, and adapts their connection limits. Call it with each sample. */
+  addSample(sample: TrafficSample): void {
+    if (this.#parts.reconciler.sample(sample)) this.wake()
+  }
+
+  /** Tells what outlier detection knows about a server. @param endpoint `ip:port` */
+  outlierStatus(
+    pool: string,
+    endpoint: string,
+  ): { verdict: Outlier | undefined; isAnswering: boolean } {
+    const { reconciler, clock } = this.#parts
+    const outliers = reconciler.decisions.table.guards.outliersOf(pool)
+    const key = serverKey(pool, endpoint)
+    return {
+      verdict: outliers?.verdictOf(key),
+      isAnswering: outliers?.isAnswering(key, clock.nowMs()) === true,
+    }
   }
 
   /**

@@ -143,7 +143,7 @@ async function adoptHaproxy(
   savedServers: FormerState['savedServers'],
 ): Promise<void> {
   await control.attach()
-  const { servers } = await control.observe(false) // without statistics
+  const { servers } = await control.observe()
   reconciler.takeOver({ text: control.fileText ?? '', loaded: control.loaded, servers, savedServers })
 }
 

@@ -41,6 +41,8 @@ const OTHER_KEY =
 const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
+const OUTLIER_FAULTS = { hung: 'holds requests and answers none', failing: 'answers with errors' }
+
 /** Explains the states of servers and services, refused drains, and warnings. */
 export const REASONS: Sentences<CodedMessage, 'code'> = {
   ...ADDRESS_SENTENCES,
@@ -52,6 +54,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   unchecked: 'alive, waits for its first good check',
   unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
   'held-out': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
+  ejected: ({ cause }) => say`it ${OUTLIER_FAULTS[cause]}, while others answer`,
   outdated: 'its host has missed a deploy; muster restart there admits it again',
   'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
   disabled: ({ place }) =>
@@ -392,6 +395,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
 /** Explains what a guard of a pool does now. */
 export const GUARDS: Sentences<GuardReport, 'guard'> = {
   flapping: ({ server, forMs }) => say`${server} failed too often; traffic resumes in ${age(forMs)}`,
+  outlier: ({ server, pool, cause, isEjected, isConfirmed }) => {
+    const traffic = isEjected
+      ? say`it gets no new requests in pool ${pool}`
+      : say`it stays in pool ${pool}, because no other server does better, or too many are out`
+    return say`${server} ${OUTLIER_FAULTS[cause]}: ${traffic}${isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
+  },
   'slow server': ({ server, pool, share: part }) =>
     say`${server} answers much slower than the others of pool ${pool}: it gets only ${share(part)} of its normal traffic`,
   'mass disappearance': ({ failed, of, pool }) =>

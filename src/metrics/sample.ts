@@ -58,7 +58,9 @@ export interface ServerSample {
   readonly backends: readonly {
     readonly backend: string
     readonly server: string
+    readonly requests: number
     readonly open: number
+    readonly long: number
     /** Undefined without a limit. */
     readonly maxconn: number | undefined
   }[]

@@ -83,7 +83,14 @@ export class ServerSampler {
       tunnels: sumOf(sessions, 'tunnels'),
       queued: sumOf(rows, 'queued'),
       meanMs: meanMsOf(rows),
-      backends: rows.map(({ backend, server, open, maxconn }) => ({ backend, server, open, maxconn })),
+      backends: rows.map(({ backend, server, requests, open, maxconn }, i) => ({
+        backend,
+        server,
+        requests,
+        open,
+        long: sessions[i]?.long ?? 0,
+        maxconn,
+      })),
     }
   }
 }

@@ -29,7 +29,7 @@ const serviceLimits = settings({
       'The highest number of replicas on this host. Default: as many as its memory allows; with a fixed port 1.',
     ),
   concurrency: concurrency.describe(
-    "The requests that a replica works on at once: workers × threads. Only servers with worker slots need it. Default: the pool's `max_connections`.",
+    "The requests that a replica works on at once: workers × threads. Only servers with worker slots need it. Further requests then wait in the balancer. Default: the pool's `max_connections`.",
   ),
 })
 

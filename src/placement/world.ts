@@ -56,6 +56,8 @@ export interface Share {
   readonly stopping: number
   /** The memory of one replica in MiB, for hosts that have never run one. 0: not known. The scheduler sets it. */
   readonly megabytes: number
+  /** The requests that a replica works on at once, for balancers. 0: no limit. The scheduler sets it. */
+  readonly concurrency: number
   /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
   readonly isSettling: boolean
   /** The host has often been away lately, or its starts have failed. It is last in line. */
@@ -83,6 +85,7 @@ export function emptyShare(fields: Partial<Share> = {}): Share {
     took: 0,
     stopping: 0,
     megabytes: 0,
+    concurrency: 0,
     isSettling: false,
     isUnstable: false,
     vetoesMove: false,

@@ -1,5 +1,8 @@
+import { isDeepStrictEqual } from 'node:util'
 import { groupBy } from '../base/index.ts'
-import { isListed, type Server } from './server.ts'
+import { NO_TRAFFIC, type Outlier, Outliers, type OutlierTimeouts, type Traffic } from './outliers.ts'
+import { isListed, isServing, type Server } from './server.ts'
+import { scaledWeights, SlowServers } from './slow-servers.ts'
 
 /**
  * A guard that acts now. Guards protect a pool: they give a bad server less traffic or none, or
@@ -8,6 +11,7 @@ import { isListed, type Server } from './server.ts'
  */
 export type GuardReport = { readonly pool: string } & (
   | { readonly guard: 'flapping'; readonly server: string; readonly forMs: number }
+  | ({ readonly guard: 'outlier'; readonly server: string } & Outlier)
   /** `share`: the part of its usual traffic that the server still gets, 0.5 or 0.25. */
   | { readonly guard: 'slow server'; readonly server: string; readonly share: number }
   /**
@@ -35,6 +39,14 @@ const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
 
+/** A server's backlog of connections can overflow from this many requests on. Python's `socketserver` has the shortest. */
+const BUSY_OPEN_MIN = 5
+
+/** The settings of a pool with `outliers: true`. `timeouts` is undefined in mode tcp, where HAProxy sees no answers. */
+export interface GuardedPool {
+  readonly timeouts: OutlierTimeouts | undefined
+}
+
 interface Failures {
   /** The times of the last failures, ms, at most `FAILURES_MAX`. The newest is last. */
   times: number[]
@@ -43,7 +55,7 @@ interface Failures {
 }
 
 /**
- * Finds flapping or slow servers, and pools that lose many servers at once.
+ * Finds flapping, hung, failing or slow servers, and pools that lose many servers at once.
  *
  * Each time a server fails, requests are lost. So a server that fails repeatedly must pause
  * before it gets traffic again. Each pause is twice as long as the previous one, similar to
@@ -51,8 +63,10 @@ interface Failures {
  */
 export class Guards {
   readonly #failures = new Map<string, Failures>()
-  readonly #outliers = new Outliers()
-  #nextSampleMs = Number.NEGATIVE_INFINITY
+  readonly #slowServers = new SlowServers()
+  /** By pool. */
+  #outliers = new Map<string, Outliers>()
+  #traffic: ReadonlyMap<string, Traffic> = new Map()
 
   /** Records that a server has left traffic without a drain. */
   recordFailure(key: string, nowMs: number): void {
@@ -82,20 +96,55 @@ export class Guards {
     this.#failures.delete(key)
   }
 
-  isSampleDue(nowMs: number): boolean {
-    return nowMs >= this.#nextSampleMs
+  /** True if the server had many requests in the last sample, and answered. Then a late connection is no failure. */
+  isBusy(key: string): boolean {
+    const { answers, open } = this.#traffic.get(key) ?? NO_TRAFFIC
+    return answers > 0 && open >= BUSY_OPEN_MIN
   }
 
-  /** Compares response times. @param servers in traffic, in pools with `outliers: true` */
-  sample(servers: readonly Readonly<Server>[], nowMs: number): void {
-    this.#nextSampleMs = nowMs + Math.max(SAMPLE_INTERVAL_MS, servers.length * SAMPLE_MS_PER_SERVER)
-    const samples = servers.flatMap(({ key, wanted: { pool }, observed }): ServerSample[] => {
-      const { responseMs, requests } = observed ?? {}
-      return responseMs === undefined || requests === undefined
-        ? []
-        : [{ key, pool, responseMs, requests }]
+  /**
+   * Judges the servers by their traffic. Call it once a second.
+   * @param traffic by `Server.key`. Servers without traffic may be missing
+   * @param checking the keys of the servers for which HAProxy's check waits
+   */
+  sample(
+    servers: readonly Readonly<Server>[],
+    { traffic, checking }: { traffic: ReadonlyMap<string, Traffic>; checking: ReadonlySet<string> },
+    settingsOf: (pool: string) => GuardedPool | undefined,
+    nowMs: number,
+  ): void {
+    this.#traffic = traffic
+    const trafficOf = (key: string) => traffic.get(key) ?? NO_TRAFFIC
+    const guarded = servers.filter(({ wanted }) => settingsOf(wanted.pool) !== undefined)
+    const speeds = guarded.filter(isServing).map(({ key, wanted: { pool } }) => {
+      const { meanMs: responseMs, requests } = trafficOf(key)
+      return { key, pool, responseMs, requests }
     })
-    this.#outliers.sample(samples)
+    this.#slowServers.sample(speeds, nowMs)
+    const before = this.#outliers
+    this.#outliers = new Map()
+    for (const [pool, ofPool] of groupBy(guarded.filter(isJudged), ({ wanted }) => wanted.pool)) {
+      const timeouts = settingsOf(pool)?.timeouts
+      if (timeouts === undefined) continue
+      const outliers = before.get(pool) ?? new Outliers()
+      this.#outliers.set(pool, outliers)
+      const sampled = ofPool.map(({ key }) => ({
+        key,
+        traffic: trafficOf(key),
+        isChecking: checking.has(key),
+      }))
+      outliers.sample(sampled, timeouts, nowMs)
+    }
+  }
+
+  /** Returns a pool's outlier detection. Undefined if it has none, or no server in traffic. */
+  outliersOf(pool: string): Outliers | undefined {
+    return this.#outliers.get(pool)
+  }
+
+  /** Returns the keys of the servers that outlier detection wants to be probed. */
+  probed(): string[] {
+    return [...this.#outliers.values()].flatMap(outliers => outliers.probed())
   }
 
   /** A slow server gets only a `share` of its usual traffic. */
@@ -103,7 +152,7 @@ export class Guards {
     for (const pool of groupBy(servers, ({ wanted }) => wanted.pool).values()) {
       const shares = pool.map(({ key, wanted: { weight } }) => ({
         weight,
-        share: this.#outliers.shareOf(key),
+        share: this.#slowServers.shareOf(key),
       }))
       for (const [i, weight] of scaledWeights(shares).entries()) (pool[i] as Server).weight = weight
     }
@@ -114,13 +163,23 @@ export class Guards {
     for (const { key, wanted, decision } of servers) {
       const { pool, name: server } = wanted
       const { reason } = decision
+      const outlier = this.outliersOf(pool)?.verdictOf(key)
+      if (outlier !== undefined) reports.push({ guard: 'outlier', pool, server, ...outlier })
       if (reason.code === 'held-out')
         reports.push({ guard: 'flapping', pool, server, forMs: reason.forMs })
-      const share = this.#outliers.shareOf(key)
+      const share = this.#slowServers.shareOf(key)
       if (share < 1) reports.push({ guard: 'slow server', pool, server, share })
     }
     return [...reports, ...massDisappearances(servers)]
   }
+}
+
+/** A server whose checks fail is out for that reason. In maintenance, HAProxy does not check it. */
+function isJudged(server: Readonly<Server>): boolean {
+  const { targetState, reason } = server.decision
+  if (reason.code === 'ejected') return server.downSinceMs === undefined
+  // HAProxy may not have the decision yet, if an ejection has just ended.
+  return targetState === 'ready' && server.observed !== undefined && !server.checksFail
 }
 
 /**
@@ -139,7 +198,7 @@ function massDisappearances(servers: readonly Readonly<Server>[]): GuardReport[]
   })
 }
 
-/** Finds the guards that have started or stopped acting between two lists of reports. */
+/** Finds the guards that have started or stopped acting between two lists of reports. A new verdict about an outlier counts as a start. */
 export function guardChanges(
   before: readonly GuardReport[],
   now: readonly GuardReport[],
@@ -147,130 +206,18 @@ export function guardChanges(
   const difference = (reports: readonly GuardReport[], others: readonly GuardReport[]) =>
     reports.filter(report => !others.some(other => keyOf(other) === keyOf(report)))
   const begun = difference(now, before).map(report => ({ ...report, isActing: true }))
-  return [...begun, ...difference(before, now).map(report => ({ ...report, isActing: false }))]
+  const changed = now.filter(
+    report =>
+      report.guard === 'outlier' &&
+      before.some(other => keyOf(other) === keyOf(report) && !isDeepStrictEqual(other, report)),
+  )
+  return [
+    ...begun,
+    ...changed.map(report => ({ ...report, isActing: true })),
+    ...difference(before, now).map(report => ({ ...report, isActing: false })),
+  ]
 }
 
 function keyOf({ guard, pool, server = '' }: GuardReport): string {
   return `${guard}\0${pool}\0${server}`
-}
-
-export interface ServerSample {
-  readonly key: string
-  readonly pool: string
-  /** Average response time of the last 1024 answers, ms. */
-  readonly responseMs: number
-  /** Number of requests since HAProxy's start or last reload. */
-  readonly requests: number
-}
-
-const SAMPLE_INTERVAL_MS = 5_000
-/** A sample of 5,000 servers reads 4 MB, and delays other changes. So they get one every 25 s. */
-const SAMPLE_MS_PER_SERVER = 5
-/** This many slow samples in a row halve a server's traffic. This many good samples double it. */
-const SAMPLES_IN_A_ROW = 3
-const SHARE_MIN = 0.25
-/** A server with fewer new requests is not compared. */
-const REQUESTS_MIN = 20
-/** Smaller pools are not compared: if two servers differ, it is unclear which one is normal. */
-const SERVERS_MIN = 3
-/** A slow server takes three times as long as its pool's median, and at least 50 ms longer. */
-const SLOW_RATIO = 3
-const SLOW_MS = 50
-const GOOD_RATIO = 1.5 // a sample between both ratios is neither slow nor good
-const ROUNDING_MS = 1 // HAProxy gives response times in whole milliseconds
-
-interface History {
-  /** New requests are counted from this value of HAProxy's request counter. */
-  requests: number
-  slowInARow: number
-  goodInARow: number
-  share: number
-}
-
-/**
- * Gives less traffic to servers that are much slower than the others in their pool, until they
- * are fast again. At most a third of a pool's servers get less traffic.
- */
-export class Outliers {
-  readonly #histories = new Map<string, History>()
-
-  /** Call this every `SAMPLE_INTERVAL_MS`, with samples of all servers that take traffic. */
-  sample(samples: readonly ServerSample[]): void {
-    const present = new Set(samples.map(({ key }) => key))
-    for (const key of this.#histories.keys()) if (!present.has(key)) this.#histories.delete(key)
-    for (const pool of groupBy(samples, sample => sample.pool).values()) this.#comparePool(pool)
-  }
-
-  /** Returns the part of its usual traffic that a server gets: 1, 0.5 or 0.25. */
-  shareOf(key: string): number {
-    return this.#histories.get(key)?.share ?? 1
-  }
-
-  #comparePool(samples: readonly ServerSample[]): void {
-    if (samples.length < SERVERS_MIN) {
-      for (const { key } of samples) this.#histories.delete(key) // restores its full share
-      return
-    }
-    const busy = samples.filter(sample => this.#countRequests(sample) >= REQUESTS_MIN)
-    if (busy.length < SERVERS_MIN) return
-    const medianMs = medianOf(busy.map(({ responseMs }) => responseMs))
-    for (const { key, responseMs } of busy) this.#compare(key, responseMs, medianMs, samples)
-  }
-
-  /**
-   * Counts a server's requests since the last sample, or over several if its share is reduced.
-   */
-  #countRequests({ key, requests }: ServerSample): number {
-    const history = this.#histories.get(key) ?? { requests, slowInARow: 0, goodInARow: 0, share: 1 }
-    this.#histories.set(key, history)
-    if (requests < history.requests) history.requests = requests // a reload has reset the counter
-    const count = requests - history.requests
-    const needsMoreSamples = history.share < 1 && count < REQUESTS_MIN // it gets few requests
-    if (!needsMoreSamples) history.requests = requests
-    return count
-  }
-
-  #compare(key: string, responseMs: number, medianMs: number, pool: readonly ServerSample[]): void {
-    const history = this.#histories.get(key)
-    if (history === undefined) return
-    const isSlow = responseMs > SLOW_RATIO * medianMs && responseMs > medianMs + SLOW_MS
-    const isGood = responseMs <= GOOD_RATIO * medianMs + ROUNDING_MS
-    history.slowInARow = isSlow ? history.slowInARow + 1 : 0
-    history.goodInARow = isGood ? history.goodInARow + 1 : 0
-    const isSlowForLong = history.slowInARow >= SAMPLES_IN_A_ROW
-    if (isSlowForLong && history.share > SHARE_MIN && this.#mayHalve(key, pool)) {
-      history.share /= 2
-      history.slowInARow = 0
-    }
-    if (history.goodInARow >= SAMPLES_IN_A_ROW && history.share < 1) {
-      history.share *= 2
-      history.goodInARow = 0
-    }
-  }
-
-  #mayHalve(key: string, pool: readonly ServerSample[]): boolean {
-    const slowOthers = pool.filter(sample => sample.key !== key && this.shareOf(sample.key) < 1).length
-    return slowOthers < Math.max(1, Math.floor(pool.length / 3))
-  }
-}
-
-/** The weights of a pool with a slow server are multiplied, as HAProxy takes no fractions. */
-const SCALE = 8
-const WEIGHT_MAX = 256
-
-/** Returns each server's weight for HAProxy, in proportion to `weight * share`. */
-export function scaledWeights(
-  servers: readonly { readonly weight: number; readonly share: number }[],
-): number[] {
-  if (servers.every(({ share }) => share === 1)) return servers.map(({ weight }) => weight)
-  const largest = Math.max(1, ...servers.map(({ weight }) => weight))
-  const scale = Math.max(1, Math.min(SCALE, Math.floor(WEIGHT_MAX / largest)))
-  return servers.map(({ weight, share }) =>
-    weight === 0 ? 0 : Math.max(1, Math.round(weight * scale * share)),
-  )
-}
-
-function medianOf(values: readonly number[]): number {
-  const sorted = [...values].sort((a, b) => a - b)
-  return sorted[Math.floor((sorted.length - 1) / 2)] ?? 0
 }

@@ -1,3 +1,4 @@
+import type { Outlier } from './outliers.ts'
 import type { Reason } from './reason.ts'
 import { type Decision, isLastResort, isServing, type Server, type TargetState } from './server.ts'
 
@@ -34,6 +35,8 @@ export interface DecisionContext {
   readonly halfClaimedAtMs: number | undefined
   /** The end of the server's pause, if it went down too often. */
   readonly pauseUntilMs: number | undefined
+  /** Defined if the server hangs or fails. */
+  readonly outlier?: Outlier | undefined
   /** The line of the user's template that has the server with `disabled`. */
   readonly disabledAt?: string | undefined
 }
@@ -61,6 +64,8 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
   const { disabledAt: place } = context
   if (place !== undefined && decision.isRemoved !== true)
     return { ...decision, ...keep('maint', { code: 'disabled', place }) }
+  const ejection = decideEjection(decision, context)
+  if (ejection !== undefined) return { ...decision, ...ejection }
   const isKeptOut = isLastResort(server.wanted) && context.currentServing > 0
   return isKeptOut && decision.targetState === 'ready'
     ? {
@@ -76,6 +81,19 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
  */
 export function canSpare(unbrokenServing = 0, poolSize = 0): boolean {
   return unbrokenServing >= Math.max(2, poolSize / 2)
+}
+
+/**
+ * An ejected server keeps its sticky clients, because it may answer again in a moment. When the fault is confirmed,
+ * they leave it, too, also while its member drains it.
+ */
+function decideEjection(decision: Decision, { outlier, othersServing }: DecisionContext) {
+  if (outlier?.isEjected !== true || othersServing === 0) return undefined
+  const { targetState } = decision
+  const reason = { code: 'ejected', cause: outlier.cause } as const
+  if (targetState !== 'ready' && targetState !== 'drain') return undefined
+  if (outlier.isConfirmed) return keep('maint', reason)
+  return targetState === 'ready' ? keep('drain', reason) : undefined
 }
 
 function decideByLiveness(server: Readonly<Server>, context: DecisionContext): Decision {

@@ -1,3 +1,5 @@
+import type { Outlier } from './outliers.ts'
+
 /** Why a server has its state. "The member" is the one that announces the server. */
 export type Reason = Cause & {
   /** A second cause that keeps the server out of traffic. */
@@ -23,6 +25,8 @@ type Cause =
   | { readonly code: 'unproven'; readonly problem?: string }
   /** The server failed too often in a short time. It gets no traffic for `forMs`. */
   | { readonly code: 'held-out'; readonly forMs: number }
+  /** The server hangs or fails, while others of its pool answer. */
+  | { readonly code: 'ejected'; readonly cause: Outlier['cause'] }
   /** An operator has drained the server's host, which stops the server when another host has replaced it. */
   | { readonly code: 'emptied'; readonly by: string }
   /** The server's host has missed a deploy, and servers with the new version take traffic. */

@@ -63,6 +63,10 @@ export class ServerTable {
     return this.#servers.get(serverKey(pool, endpoint))
   }
 
+  byKey(key: string): Server | undefined {
+    return this.#servers.get(key)
+  }
+
   all(): Server[] {
     return [...this.#servers.values()]
   }
@@ -113,7 +117,8 @@ export class ServerTable {
       const now = find(server)
       const isDown = now?.isUp === false && now.admin !== 'maint' // in maintenance, `isUp` is false
       // If a withdrawn server has failed, `#setLiveness` has already called `recordFailure`.
-      if (isDown && isInTraffic(server) && server.liveness !== 'withdrawn') failed.push(server)
+      const hasFailed = isDown && isInTraffic(server) && server.liveness !== 'withdrawn'
+      if (hasFailed && !this.guards.isBusy(server.key)) failed.push(server)
       const isReady = server.decision.targetState === 'ready' && now?.admin === 'ready'
       if (isReady && before !== undefined && now.isUp !== before.isUp && before.admin !== 'maint') {
         changed.push(server)
@@ -163,7 +168,11 @@ export class ServerTable {
       const wasServing = isServing(server)
       const owner = owners.get(server.endpoint)
       const mayPause = (pausesLeftByPool.get(pool) ?? 0) > 0
+      const outlier = this.guards.outliersOf(pool)?.verdictOf(server.key)
+      // HAProxy does not check a server in maintenance, so it would not see a break.
+      if (outlier?.isEjected && outlier.isConfirmed) server.lastDownMs = nowMs
       const decision = decide(server, {
+        outlier,
         probesPlain: this.#probesPlain(pool),
         newOwner: owner === name ? undefined : owner,
         othersServing: (serving.get(pool) ?? 0) - (wasServing ? 1 : 0),
@@ -190,7 +199,10 @@ export class ServerTable {
       // For the decisions about the next servers, this one no longer counts as serving.
       if (wasServing && decision.targetState !== 'ready') add(serving, pool, -1)
     }
-    for (const { key } of removed) this.#servers.delete(key)
+    for (const { key, wanted } of removed) {
+      this.#servers.delete(key)
+      this.guards.outliersOf(wanted.pool)?.forget(key)
+    }
     this.guards.setWeights(this.all())
     return { servers: this.snapshot(), removed, recheckAtMs }
   }

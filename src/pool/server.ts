@@ -82,14 +82,10 @@ export interface ObservedServer {
   /** The server's checks pass, or it has none. Always false in maintenance. */
   readonly isUp: boolean
   readonly isChecked: boolean
-  /** Running and queued requests and tunnels. All optional fields need HAProxy's statistics. */
+  /** A check has begun, and waits for the server. */
+  readonly isChecking?: boolean
+  /** Running and queued requests and tunnels. Undefined unless HAProxy's statistics were read. */
   readonly sessions?: number
-  /** Average response time of its last 1024 answers, ms. */
-  readonly responseMs?: number
-  /** Number of requests since HAProxy's start or last reload. */
-  readonly requests?: number
-  /** Retries that the server caused since HAProxy's start or last reload. */
-  readonly retries?: number
 }
 
 /** A pool's server: as announced (`wanted`), as HAProxy has it (`observed`), and the decision. */

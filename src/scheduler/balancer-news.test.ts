@@ -9,6 +9,7 @@ describe('the losses of a balancer', () => {
   const lossesOf = (states: Record<string, string>) => {
     const servers = Object.entries(states).map(([name, state]) => ({
       name,
+      ip: '10.0.0.1',
       port: Number(name.split(':')[1]),
       ...(state === 'held-out' ? { state: 'drain', reason: { code: state } } : { state }),
     }))
@@ -32,6 +33,7 @@ describe('the losses of a balancer', () => {
   test('a host is not lost because its first server is just being put into HAProxy', () => {
     const server = {
       name: 'a:1',
+      ip: '10.0.0.1',
       port: 1,
       state: 'down',
       reason: { code: 'announced', also: { code: 'not-placed' } },

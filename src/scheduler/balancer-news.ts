@@ -1,16 +1,19 @@
-import { groupBy, type Scope } from '../base/index.ts'
+import { formatAddress, groupBy, type Scope } from '../base/index.ts'
 import { downTags, drainsTags, type NodeTags, type PeerQueries, sharesIn } from '../cluster/index.ts'
-import { type DrainRecord, memberOf } from '../pool/index.ts'
+import { type DrainRecord, isListed, memberOf, type Source } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { IN_TRAFFIC_CALL, inTrafficText } from './in-traffic.ts'
+import { type Opinion, OPINION_CALL, outlierEntry } from './outliers.ts'
 
 /** A balancer's pools, as far as the hosts of replicas must know them. */
 type Pools = readonly { readonly name: string; readonly servers: readonly Server[] }[]
 
 interface Server {
   readonly name: string
+  readonly ip: string
   readonly port: number
   readonly state: string
+  readonly source?: Source | undefined
   readonly reason?: { readonly code: string; readonly also?: { readonly code: string } }
 }
 
@@ -19,19 +22,24 @@ interface NewsDeps {
   readonly peers: Pick<PeerQueries, 'answer'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly pools: () => Pools
+  /** @param endpoint `ip:port` */
+  readonly opinionOf: (pool: string, endpoint: string) => Opinion
   readonly drains: () => readonly DrainRecord[]
   /** Calls the listener when pools or drains change. @returns a function that removes the listener */
   readonly onChange: (listener: () => void) => () => void
 }
 
 /**
- * Tells the hosts of replicas, in a balancer's tags, which of them it has lost, and when operators' drains change.
- * Also answers which replicas get traffic.
+ * Tells the hosts of replicas, in a balancer's tags, which of them it has lost or found broken, and when operators' drains change.
+ * Also answers which replicas get traffic, and what it thinks of a server.
  */
 export function announceLosses(deps: NewsDeps, scope: Scope): void {
-  const { serf, peers, tags, pools, drains, onChange } = deps
+  const { serf, peers, tags, pools, opinionOf, drains, onChange } = deps
   const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
   scope.defer(peers.answer(IN_TRAFFIC_CALL, pool => Promise.resolve(inTrafficText(serversOf(pool)))))
+  scope.defer(
+    peers.answer(OPINION_CALL, ({ pool, endpoint }) => Promise.resolve(opinionOf(pool, endpoint))),
+  )
   const announce = () => {
     const scaledPools = new Map(
       serf.members().flatMap(({ name, status, tags }) => {
@@ -39,7 +47,15 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
         return shares.length === 0 ? [] : [[name, shares.map(({ pool }) => pool)] as const]
       }),
     )
-    const losses = scaledPools.size === 0 ? {} : downTags(lossesIn(pools(), scaledPools))
+    const all = pools()
+    const outliers = all.flatMap(({ name, servers }) =>
+      servers
+        .filter(
+          server => !isListed(server) && opinionOf(name, formatAddress(server)).cause !== undefined,
+        )
+        .map(server => outlierEntry(memberOf(server), server.port)),
+    )
+    const losses = downTags([...lossesIn(all, scaledPools), ...outliers])
     // Hosts with `register` or `api.traefik` follow the drains, too.
     tags.setScaleTags('losses', { ...losses, ...drainsTags(drains()) })
   }

@@ -5,5 +5,6 @@
 export { announceLosses } from './balancer-news.ts'
 export { SavedDrains } from './drivers/state-file.ts'
 export { KnownDrains } from './known-drains.ts'
+export { replaceOutliers } from './outliers.ts'
 export type { HostMemory, Problem } from './room.ts'
 export { announceFirstShares, Scheduler } from './scheduler.ts'

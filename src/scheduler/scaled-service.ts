@@ -90,11 +90,12 @@ export class ScaledService {
   }
 
   /** Returns the fields of this host's share that placement does not know. */
-  shareFacts({ isEmptied }: Share): Pick<Share, 'megabytes' | 'stopping'> {
+  shareFacts({ isEmptied }: Share): Pick<Share, 'megabytes' | 'stopping' | 'concurrency'> {
     // Only a drain of the host waits for them, and each change of the share is gossiped.
     const stopping = isEmptied ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
     return {
       megabytes: Math.ceil((this.#measuredBytes ?? 0) / MIB),
+      concurrency: Math.ceil(this.template.scale.concurrency ?? 0),
       stopping: Math.min(stopping, HOST_REPLICAS_MAX),
     }
   }

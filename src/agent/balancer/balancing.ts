@@ -32,7 +32,7 @@ import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import type { AgentConfig, BalancerSettings, ProviderSettings } from '../../config/index.ts'
 import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
-import { type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
+import { concurrenciesIn, type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
 import {
   type Admission,
   admit,
@@ -142,7 +142,8 @@ export class Balancing implements BalancerForDrains {
     for (const { server, pool, forced } of this.drains.active())
       if (forced && pool === undefined && !members.has(server)) members.set(server, 'left')
     this.#invalidTagCount = ring?.invalidTagCount ?? 0
-    const options = { members, lists, causes, joinedAtMs: ring?.joinedAtMs }
+    const concurrencies = concurrenciesIn(this.#deps.serf.members())
+    const options = { members, lists, causes, concurrencies, joinedAtMs: ring?.joinedAtMs }
     const admitted = this.#withdrawRefused(servers)
     this.balancer.setServers(this.drains.markDrained(admitted), options)
     this.#rememberUsedPools(admitted)
@@ -500,6 +501,11 @@ export async function startBalancing(
     }),
   })
   scope.defer(balancer.onReceipt(receipt => void balancing.recordStarts(receipt)))
+  scope.defer(
+    balancing.metrics.onSample(({ serverSpanMs: spanMs, servers, pools }) => {
+      if (spanMs > 0) balancing.balancer.addSample({ spanMs, servers, pools })
+    }),
+  )
   await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained
   scope.defer(balancing.drains.start())
   scope.defer(providers.onChange(causes => balancing.updateServers(causes)))

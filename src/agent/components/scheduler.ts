@@ -1,12 +1,12 @@
 import { join } from 'node:path'
 import type { Overrides } from '../../scaling/index.ts'
-import { announceLosses, Scheduler } from '../../scheduler/index.ts'
+import { announceLosses, replaceOutliers, Scheduler } from '../../scheduler/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { readMemory } from '../drivers/usage.ts'
 import { HostMeter } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Runs this host's share of the replicas of the services with `scale`. */
+/** Runs this host's share of the replicas of the services with `scale`, and replaces instances that hang or fail. */
 export async function scheduleReplicas(node: NewNode, overrides: Overrides): Promise<Scheduler> {
   const { config, clock, supervisor, scope, components } = node
   const { state_dir: stateDir, cluster } = config
@@ -21,6 +21,7 @@ export async function scheduleReplicas(node: NewNode, overrides: Overrides): Pro
     },
     scope,
   )
+  replaceOutliers(node, scope)
   components.add({
     prepareToLeave: patience => scheduler.handOver(patience),
     stop: () => scheduler.stop(),
@@ -33,11 +34,28 @@ export function reportLostHosts(node: NewNode, balancing: Balancing | undefined)
   if (balancing === undefined) return
   const { balancer, drains } = balancing
   const onChange = (listener: () => void) => {
-    const stops = [balancer.onCheck(listener), balancer.onReceipt(listener), drains.onChange(listener)]
+    const stops = [
+      balancer.onCheck(listener),
+      balancer.onGuard(listener),
+      balancer.onReceipt(listener),
+      drains.onChange(listener),
+    ]
     return () => stops.forEach(stop => stop())
   }
+  const opinionOf = (pool: string, endpoint: string) => {
+    const { verdict, isAnswering } = balancer.outlierStatus(pool, endpoint)
+    const cause = verdict?.isConfirmed === true ? verdict.cause : undefined
+    const timeoutMs = balancing.settings().pools[pool]?.timeouts?.server ?? 0
+    return { cause, isEjected: verdict?.isEjected === true, isAnswering, timeoutMs }
+  }
   announceLosses(
-    { ...node, pools: () => balancer.status().pools, drains: () => drains.active(), onChange },
+    {
+      ...node,
+      opinionOf,
+      pools: () => balancer.status().pools,
+      drains: () => drains.active(),
+      onChange,
+    },
     node.scope,
   )
 }

@@ -85,7 +85,7 @@ export class JournalWriter {
   recordGuard(change: GuardChange): void {
     const { isActing, guard, pool, server } = change
     const what = isActing ? toSentence(change) : `over: ${toSentence(change)}`
-    this.journal.append({ kind: 'guard', guard, what, pool, server, why: change })
+    this.journal.append({ kind: 'guard', guard, what, pool, server, why: { ...change } })
   }
 
   /**

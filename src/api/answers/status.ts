@@ -54,7 +54,7 @@ export const PoolReport = z.object({
     .describe('True for a default pool that has never had a server. It answers 404.'),
   retries: integer
     .optional()
-    .describe("Number of retries since HAProxy's last start or reload. Updated every 5 s."),
+    .describe("Number of retries since the agent's start or HAProxy's last reload."),
   waiting: integer.optional().describe('Number of requests that wait for a server.'),
   servers: z.array(ServerReport),
   staticServers: z

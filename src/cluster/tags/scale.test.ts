@@ -27,6 +27,7 @@ const anyShare = fc
     deploy: fc.nat(2 ** 31 - 1),
     took: fc.nat(2 ** 31 - 1),
     megabytes: fc.nat(1_000),
+    concurrency: fc.nat(64),
     stopping: fc.nat(9),
     isEmptied: fc.boolean(),
     isOutdated: fc.boolean(),

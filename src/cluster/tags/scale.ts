@@ -35,6 +35,7 @@ const NUMBERS = {
   room: ['f', HOST_REPLICAS_MAX],
   stopping: ['e', HOST_REPLICAS_MAX],
   megabytes: ['g', 2 ** 24],
+  concurrency: ['k', 1e6],
   deploy: ['d', 2 ** 32],
   took: ['t', 2 ** 32],
 } as const
@@ -84,6 +85,15 @@ export function unreadyPoolsIn(tags: Tags): string[] {
   const isIdle = (pool: string) =>
     [...sharesIn(tags).values()].some(share => share.pool === pool && share.starting === 0)
   return poolsIn(tags).filter(pool => tags[poolTag(pool)] === '' && !isIdle(pool))
+}
+
+/** Maps each pool to the `concurrency` of its service. If hosts differ, the highest counts, so that no worker idles. */
+export function concurrenciesIn(members: readonly SerfMember[]): Map<string, number> {
+  const found = new Map<string, number>()
+  for (const { status, tags } of members)
+    for (const { pool, concurrency } of status === 'left' ? [] : sharesIn(tags).values())
+      if (pool !== undefined && concurrency > (found.get(pool) ?? 0)) found.set(pool, concurrency)
+  return found
 }
 
 function readShare(service: string, value: string): Share | undefined {

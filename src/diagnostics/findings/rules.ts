@@ -140,7 +140,10 @@ const standsBy = ({ server }: Case) => ['list-new', 'backup', 'disabled'].includ
 const isLostByList = ({ server }: Case) =>
   ['list-lost-down', 'list-unknown-down'].includes(server?.why ?? '')
 const isLeaving = (c: Case) =>
-  (c.server?.state === 'drain' || c.server?.state === 'maint') && !standsBy(c) && !isLostByList(c)
+  (c.server?.state === 'drain' || c.server?.state === 'maint') &&
+  !standsBy(c) &&
+  !isLostByList(c) &&
+  c.server.why !== 'ejected'
 /** True if the server is drained for a while, because it failed too often. */
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'held-out'
 /** True if no member announces the server. A list that is unread has its own finding. */
@@ -213,6 +216,7 @@ export const RULES: readonly Rule[] = [
   // HAProxy and its checks
   ['haproxy-down', c => c.server?.balancer === c.facts.node && isHaproxyDown(c)],
   ['changed-by-hand', isChangedByHand],
+  ['outlier', c => c.guard?.guard === 'outlier' || c.server?.why === 'ejected'],
   ['flapping', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
   ['unclaimed', isUnclaimed],
   ['stands-by', standsBy],

@@ -20,7 +20,14 @@ export interface Cause {
 /** A server that left the traffic this long before the first failed request is not its cause. */
 const CAUSE_AGE_MS_MAX = 15_000
 /** These troubles of a server can hurt requests again and again. */
-const RECURRING: ReadonlySet<Code> = new Set(['errors', 'crashed', 'crash-loop', 'flapping', 'slow'])
+const RECURRING: ReadonlySet<Code> = new Set([
+  'errors',
+  'outlier',
+  'crashed',
+  'crash-loop',
+  'flapping',
+  'slow',
+])
 
 /** Knows since when each subject has had a trouble. */
 export class Causes {

@@ -172,7 +172,9 @@ function unheardText({ name, facts, server }: Case): string {
 function stateOf({ server, drain }: Case): ReportServer['state'] {
   if (server?.state === 'ready') return 'ready'
   if (drain !== undefined) return 'drained'
-  return server?.state === 'drain' && server.why !== 'held-out' ? 'draining' : 'out'
+  return server?.state === 'drain' && server.why !== 'held-out' && server.why !== 'ejected'
+    ? 'draining'
+    : 'out'
 }
 
 function whyUnreachable(

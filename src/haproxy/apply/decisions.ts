@@ -8,6 +8,7 @@ import {
   Listeners,
   type Log,
   probe,
+  type ProbeResult,
   type ProbeTarget,
   sleep,
 } from '../../base/index.ts'
@@ -15,6 +16,7 @@ import {
   type Decided,
   type GuardChange,
   guardChanges,
+  type GuardedPool,
   type GuardReport,
   isServing,
   type MemberStates,
@@ -27,11 +29,13 @@ import {
   ServerTable,
   type WantedServer,
 } from '../../pool/index.ts'
-import { probeTargetOf } from '../config/config.ts'
+import { livenessProbeOf, probeTargetOf } from '../config/config.ts'
+import type { PoolSettings } from '../config/schema.ts'
 import { backendOf, serverLines } from '../file/config-structure.ts'
 import type { Observation } from '../plan/change.ts'
 import type { Layout } from '../plan/layout.ts'
 import { adoptServers, type FormerState } from './adoption.ts'
+import type { TrafficSample } from './connection-limits.ts'
 
 /** The checks of a server have begun to fail or to pass. */
 export interface CheckChange {
@@ -64,12 +68,14 @@ export class Decisions {
   guards: readonly GuardReport[] = []
   /** The keys of servers whose line in a user's template has `backup`. */
   readonly backupKeys = new Set<string>()
-  /** Retries by pool, since HAProxy's last start or reload. */
-  retries: ReadonlyMap<string, number> = new Map()
+  /** Retries by pool, since this agent's start or HAProxy's last reload. */
+  readonly retries = new Map<string, number>()
   /** When this node first joined the cluster, ms of the clock. */
   joinedAtMs: number | undefined
   readonly #deps: DecisionDeps
   readonly #prober: Prober
+  /** Asks silent and ejected servers for a sign of life. */
+  readonly #livenessProber: Prober
   /** Servers that no longer belong to a pool. HAProxy may still have them. */
   readonly #removed = new Map<string, Readonly<Server>>()
   /** By `backend/server`: the endpoints of members, if the template has given the server another port, or none. */
@@ -77,6 +83,7 @@ export class Decisions {
   #layout: Layout
   /** Something has happened that may change the last decision. */
   #isStale = true
+  #isStopped = false
   /** HAProxy has servers in traffic, but it is unknown which of them belong to members. */
   #areMembersUnknown = false
 
@@ -88,11 +95,21 @@ export class Decisions {
     this.table = new ServerTable(pool => this.#layout.probesMembersWithoutMuster(pool))
     this.table.disabledAt = server => this.#layout.staticServers()?.disabledAt(server)
     this.#prober = new Prober(deps, {
+      timeoutMs: PROBE_TIMEOUT_MS,
       isNeeded: key => this.table.needsProbe(key),
-      onResult: (key, isGood) => {
-        if (!this.table.recordProbe(key, isGood) || this.#isStale) return // if stale, a decision follows
+      onResult: (key, { problem }) => {
+        if (!this.table.recordProbe(key, problem === undefined) || this.#isStale) return // if stale, a decision follows
         this.#isStale = true
         wake()
+      },
+    })
+    this.#livenessProber = new Prober(deps, {
+      timeoutMs: LIVENESS_TIMEOUT_MS,
+      isNeeded: () => true,
+      onResult: (key, { failure, code = 0 }) => {
+        const outliers = this.table.guards.outliersOf(this.table.byKey(key)?.wanted.pool ?? '')
+        if (failure !== 'late') outliers?.recordProbe(key, code >= 500, deps.clock.nowMs())
+        this.#updateLivenessProbes()
       },
     })
   }
@@ -127,18 +144,35 @@ export class Decisions {
     }
   }
 
-  /** The next decision needs `show stat`: of all servers for the guards, or of the IP addresses of those that leave. */
-  get needsStatistics(): boolean | ReadonlySet<string> {
-    if (this.table.guards.isSampleDue(this.#deps.clock.nowMs())) return true
+  /** Lets the guards judge the servers by their traffic. @returns true if that needs a new decision */
+  sample({ servers }: TrafficSample, observed: Observation['servers'] | undefined): boolean {
+    const { table } = this
+    for (const { pool, retries } of servers)
+      this.retries.set(pool, (this.retries.get(pool) ?? 0) + retries)
+    const traffic = new Map(servers.map(server => [serverKey(server.pool, server.address), server]))
+    const checking = new Set<string>()
+    for (const [key, server] of observed ?? [])
+      if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
+    const settingsOf = (pool: string) => guardedPoolOf(this.#layout.config.pools[pool])
+    table.guards.sample(table.all(), { traffic, checking }, settingsOf, this.#deps.clock.nowMs())
+    this.#updateLivenessProbes()
+    const reports = table.guards.reports(this.#layout.inOwnPools(table.all()))
+    const hasNews = !isDeepStrictEqual(reports, this.guards)
+    this.#isStale ||= hasNews
+    return hasNews
+  }
+
+  /** The IP addresses of the servers that leave. The next decision needs their `show stat`. */
+  get needsStatistics(): ReadonlySet<string> {
     const isLeaving = ({ liveness, drainingSinceMs }: Server) =>
       liveness === 'left' || liveness === 'unlisted' || drainingSinceMs !== undefined
     const leaving = this.table.all().filter(isLeaving)
-    return leaving.length > 0 && new Set(leaving.map(({ wanted }) => wanted.ip))
+    return new Set(leaving.map(({ wanted }) => wanted.ip))
   }
 
   /** A new decision is needed, even if HAProxy has not changed. */
   get isDue(): boolean {
-    return this.#isStale || this.needsStatistics !== false
+    return this.#isStale || this.needsStatistics.size > 0
   }
 
   /** @returns undefined as long as it is unknown which servers belong to members */
@@ -213,7 +247,8 @@ export class Decisions {
   }
 
   stop(): void {
-    this.#prober.setTargets(new Map())
+    this.#isStopped = true
+    for (const prober of [this.#prober, this.#livenessProber]) prober.setTargets(new Map())
   }
 
   #observe(observed: ObservedServers): void {
@@ -222,12 +257,6 @@ export class Decisions {
     this.backupKeys.clear()
     for (const server of this.table.observe(this.#serverFinder(observed), nowMs))
       if (this.#layout.hasPool(server.wanted.pool)) this.checkListeners.notify(checkChangeOf(server))
-    if (!this.table.guards.isSampleDue(nowMs)) return
-    const { pools } = this.#layout.config
-    const hasOutlierGuard = ({ wanted }: Server) => pools[wanted.pool]?.outliers === true
-    const compared = this.table.all().filter(server => hasOutlierGuard(server) && isServing(server))
-    this.table.guards.sample(compared, nowMs)
-    this.retries = sumRetries(observed.servers)
   }
 
   /**
@@ -299,6 +328,27 @@ export class Decisions {
     }
     this.#prober.setTargets(targets)
   }
+
+  #updateLivenessProbes(): void {
+    if (this.#isStopped) return
+    const targets = new Map<string, ProbeTarget>()
+    for (const key of this.table.guards.probed()) {
+      const { wanted, observed } = this.table.byKey(key) ?? {}
+      const settings = this.#layout.config.pools[wanted?.pool ?? '']
+      if (wanted === undefined || settings === undefined) continue
+      // A template can give the server another port.
+      targets.set(key, livenessProbeOf(settings, observed?.port ? observed : wanted))
+    }
+    this.#livenessProber.setTargets(targets)
+  }
+}
+
+function guardedPoolOf(settings: PoolSettings | undefined): GuardedPool | undefined {
+  if (settings?.outliers !== true) return undefined
+  const { mode, check, timeouts } = settings
+  return {
+    timeouts: mode === 'http' ? { checkMs: check.timeout, serverMs: timeouts.server } : undefined,
+  }
 }
 
 function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {
@@ -308,17 +358,9 @@ function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {
     : { ...server, before: 'ready', after: 'down', reason: { code: 'checks-fail' } }
 }
 
-/** Adds up the retries of each pool's two backends, `<pool>` and `<pool>.unsafe`. */
-function sumRetries(servers: Observation['servers']): Map<string, number> {
-  const sums = new Map<string, number>()
-  for (const [key, { retries = 0 }] of servers) {
-    const pool = poolOf(key)
-    sums.set(pool, (sums.get(pool) ?? 0) + retries)
-  }
-  return sums
-}
-
 const PROBE_TIMEOUT_MS = 1_000
+/** A probe waits behind the requests of a busy server. A new one would go to the end of the line again. */
+const LIVENESS_TIMEOUT_MS = 30_000
 /** If thousands of probes run at the same time, most of them time out. */
 const PROBES_MAX = 256
 /** The pause after a good probe, and the longest pause after failed ones. */
@@ -333,9 +375,10 @@ interface ProbedServer {
 }
 
 interface ProbeOwner {
+  readonly timeoutMs: number
   /** Without this, 5,000 new servers would be probed each second, and their decision would not get its turn. */
   isNeeded(key: string): boolean
-  onResult(key: string, isGood: boolean): void
+  onResult(key: string, result: ProbeResult): void
 }
 
 /** Probes servers repeatedly until they are no longer among the targets. */
@@ -374,14 +417,14 @@ class Prober {
     const { signal } = server.abort
     let retryMs = RETRY_MS_MIN
     while (!signal.aborted) {
-      const options = { timeoutMs: PROBE_TIMEOUT_MS, clock, signal }
+      const options = { timeoutMs: this.#owner.timeoutMs, clock, signal }
       const result = await this.#queue.run(async () =>
         signal.aborted || !this.#owner.isNeeded(key) ? undefined : await probe(server.target, options),
       )
       if (signal.aborted) return
       server.problem = result?.problem
       const isGood = server.problem === undefined
-      if (result !== undefined) this.#owner.onResult(key, isGood)
+      if (result !== undefined) this.#owner.onResult(key, result)
       await sleep(clock, isGood ? PAUSE_MS : retryMs, signal).catch(() => undefined) // aborted
       retryMs = isGood ? RETRY_MS_MIN : Math.min(retryMs * 2, PAUSE_MS)
     }

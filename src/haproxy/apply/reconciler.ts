@@ -34,6 +34,7 @@ import type { ReloadPlan } from '../plan/plan.ts'
 import { type Command, commandLine } from '../runtime/commands.ts'
 import type { FormerState } from './adoption.ts'
 import { AttachedFiles } from './attached-files.ts'
+import { ConnectionLimits, type TrafficSample } from './connection-limits.ts'
 import { type DecisionDeps, Decisions } from './decisions.ts'
 import { Drift } from './drift.ts'
 import { type Author, type Cause, changesBetween, type Receipt, ReceiptLog } from './receipts.ts'
@@ -101,6 +102,7 @@ export class Reconciler {
   /** Requests a pass. Set by the balancer. */
   wake: () => void = () => undefined
   readonly decisions: Decisions
+  readonly limits = new ConnectionLimits()
   readonly drift: Drift
   readonly files: AttachedFiles
   readonly receiptListeners: Listeners<Receipt>
@@ -141,6 +143,12 @@ export class Reconciler {
     this.decisions.setServers(servers, members)
   }
 
+  /** Takes the traffic of the last second. @returns true if a pass should follow at once */
+  sample(sample: TrafficSample): boolean {
+    const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
+    return this.decisions.sample(sample, this.#lastObserved?.servers) || hasNewLimits
+  }
+
   /** Takes over a former agent's state. Decides at once, because `renderFile` needs decisions. */
   takeOver(former: FormerState): void {
     this.decisions.takeOver(former)
@@ -172,6 +180,7 @@ export class Reconciler {
     const observed = await this.#observe()
     const previous = this.#lastObserved
     this.#lastObserved = observed
+    await this.#sendLimits(observed)
     if (this.#isAllApplied && !this.decisions.isDue && isSameHaproxy(previous, observed)) return NEVER
     const decided = this.#decide(observed)
     if (decided === undefined) return NEVER // until this node joins; its join starts the next pass
@@ -184,6 +193,16 @@ export class Reconciler {
     const followUpAtMs = hasSent ? this.#deps.clock.nowMs() + this.#followUpMs : NEVER
     this.#followUpMs = hasSent ? this.#followUpMs * 2 : FOLLOW_UP_MS
     return Math.min(nextPassMs, followUpAtMs)
+  }
+
+  /** Limits change each second, so they get no receipts. A user's template sets its own. */
+  async #sendLimits({ workerPid, servers }: Observation): Promise<void> {
+    if (this.layout.hasUserTemplate) return
+    const commands = this.limits.commands(workerPid, servers.keys(), this.layout.config.pools)
+    await this.#deps.control.send(commands).catch((failure: unknown) => {
+      this.limits.forgetSent()
+      throw failure
+    })
   }
 
   /** @param rereadsFiles whether to read maps, ACLs and certificates from the disk again */
@@ -330,7 +349,7 @@ export class Reconciler {
     await this.#send(plan.out)
     const workerPid = await control.reload(change.file, signal)
     this.reloadCount++
-    this.decisions.retries = new Map() // HAProxy counts from 0
+    this.decisions.retries.clear()
     this.#refused = undefined
     this.#lastObserved = { ...observed, workerPid } // so that the next pass expects this worker
     await this.files.readLoaded(change.wanted.config)

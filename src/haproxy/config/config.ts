@@ -1,4 +1,4 @@
-import type { ProbeTarget } from '../../base/index.ts'
+import type { Address, ProbeTarget } from '../../base/index.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from './schema.ts'
 import { BalancerConfigError } from './errors.ts'
 
@@ -60,6 +60,15 @@ export function retryOnOf({ hold }: PoolSettings, repeatsMax: number): string {
   return `conn-failure${afterDeath}${afterWait}`
 }
 
+/**
+ * Under load, `leastconn` of HAProxy 3.2 sometimes overlooks a server that another thread is moving, and queues the
+ * request. Only a server with a `maxconn` takes requests from the queue. Without one, about 1 of 2,000 got a 503.
+ * The sum for 20,000 servers must stay below `ONLY_DOOR_CONNECTIONS`.
+ *
+ * `slowstart` would lower any `maxconn` to 1 at first. So such a pool takes the less busy of two random servers.
+ */
+export const HIGH_MAXCONN = 49_000
+
 /** The `maxconn` of the door. HAProxy adds it to `be_conn_free` only while no other server is up. */
 export const DOOR_MAXCONN = 2_000_000_000
 export const ONLY_DOOR_CONNECTIONS = DOOR_MAXCONN / 2
@@ -80,6 +89,25 @@ export function probeTargetOf(pool: PoolSettings | undefined, ip: string, port: 
   const host = check.host === null ? {} : { host: check.host }
   return { kind: 'http', ip, port: checkedPort, path: check.http, ...host }
 }
+
+/**
+ * Returns the request that asks a silent server for a sign of life. An open port is none, because the kernel accepts
+ * connections for a process that hangs. A server that expects TLS, HTTP/2 or the PROXY protocol reacts with an error.
+ */
+export function livenessProbeOf({ check }: PoolSettings, { ip, port }: Address): ProbeTarget {
+  const path = (check.port === null ? check.http : null) ?? '/'
+  return { kind: 'http', ip, port, path, ...(check.host !== null && { host: check.host }) }
+}
+
+/** Returns how long HAProxy waits for the answer to a check. Outlier detection tells a busy server from a hung one. */
+export function checkTimeoutOf({ check, mode, outliers, timeouts }: PoolSettings): number {
+  return mode === 'http' && outliers
+    ? Math.max(check.timeout, Math.min(LATE_CHECK_MS, timeouts.server))
+    : check.timeout
+}
+
+/** A check waits behind the requests of a busy server. After this time, visitors have left, too. */
+const LATE_CHECK_MS = 30_000
 
 /** Returns false if the agent's probe may be less strict than HAProxy's checks. */
 export function probesLikeHaproxy(pool: PoolSettings | undefined): boolean {

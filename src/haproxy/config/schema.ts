@@ -46,7 +46,11 @@ const check = section({
   ).describe('The good statuses of an HTTP check: `200`, `200-299`, `200,301-302`. Default 200-399.'),
   port: orNull(port).describe("The port to check. Default: the server's own port."),
   interval: duration.prefault('1s').describe('The pause between two checks.'),
-  timeout: duration.prefault('500ms').describe('A check that takes longer has failed.'),
+  timeout: duration
+    .prefault('500ms')
+    .describe(
+      'A server that answers nothing for this long, and at least for 1 s, is ejected. In mode tcp, or with `outliers: false`: a check that takes longer has failed.',
+    ),
   fall: count(100)
     .min(1)
     .default(2)
@@ -165,7 +169,9 @@ const pool = settings({
   ),
   outliers: flag
     .default(true)
-    .describe('Servers that are much slower than the others get less traffic.'),
+    .describe(
+      'Servers that hang or fail while others answer are ejected, and much slower ones get less traffic ([outliers.md](outliers.md)).',
+    ),
   timeouts: section({
     connect: duration.prefault('250ms').describe('The time limit for a connection to a server.'),
     server: duration
@@ -174,10 +180,14 @@ const pool = settings({
         'The longest silence of a server while a request runs. Default 30s, in mode tcp 1h. ' +
           'WebSockets, event streams and gRPC have 1h.',
       ),
-    queue: duration.prefault('5s').describe('How long a request waits for a free server.'),
+    queue: duration
+      .optional()
+      .describe(
+        'How long a request waits for a free server. Default: `timeouts.server`, in mode tcp 5s.',
+      ),
   }),
   max_connections: orNull(count(1e6).min(1)).describe(
-    'Maximum number of requests that a server has at one time. Others wait in the queue. Default: no limit.',
+    "Maximum number of requests that a server works on at one time. Others wait in the queue. WebSockets and answers that have begun do not count. Default: the `scale.concurrency` of the pool's service, else no limit.",
   ),
   max_queue: orNull(count(1e6).min(1)).describe(
     'The maximum number of requests that wait for a server. Default: no limit.',
@@ -608,7 +618,11 @@ function completePool(
     mode: poolMode,
     sticky: isCookie ? { cookie: sticky.cookie ?? 'SRV', key: sticky.key ?? name } : sticky,
     hold: { ...hold, time: Math.min(hold.time ?? 10_000, holdMsMax) },
-    timeouts: { ...given.timeouts, server: serverMs },
+    timeouts: {
+      ...given.timeouts,
+      server: serverMs,
+      queue: given.timeouts.queue ?? (isTcp ? 5_000 : serverMs),
+    },
   }
 }
 

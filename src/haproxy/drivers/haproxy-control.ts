@@ -13,7 +13,7 @@ import {
   parseServersState,
   payloadOf,
 } from '../runtime/commands.ts'
-import { addStatistics, SHOW_STATISTICS, showStatisticsOf } from '../runtime/statistics.ts'
+import { addStatistics, showStatisticsOf } from '../runtime/statistics.ts'
 import {
   assertAccepted,
   checkConfig,
@@ -101,18 +101,16 @@ export class HaproxyControl {
    * @throws RuntimeSocketError
    */
   async observe(
-    withStatistics: boolean | ReadonlySet<string>,
+    withStatistics: ReadonlySet<string> = new Set(),
   ): Promise<{ readonly workerPid: number; readonly servers: ReadonlyMap<string, ObservedServer> }> {
     return this.#withSession(async session => {
-      const [workerPid, shown, stat] = await Promise.all([
+      const [workerPid, shown] = await Promise.all([
         pidOf(session),
         session.command('show servers state'),
-        withStatistics === true ? session.command(SHOW_STATISTICS) : undefined,
       ])
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const servers = parseServersState(shown)
-      if (stat !== undefined) addStatistics(servers, stat)
-      const more = typeof withStatistics === 'boolean' ? [] : showStatisticsOf(withStatistics, shown)
+      const more = withStatistics.size === 0 ? [] : showStatisticsOf(withStatistics, shown)
       for (const answer of await Promise.all(more.map(line => session.command(line))))
         addStatistics(servers, answer)
       return { workerPid, servers }

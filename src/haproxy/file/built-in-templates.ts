@@ -1,4 +1,9 @@
-import { DOOR_MAXCONN, ONLY_DOOR_CONNECTIONS, REPEATABLE_BYTES_MAX } from '../config/config.ts'
+import {
+  DOOR_MAXCONN,
+  HIGH_MAXCONN,
+  ONLY_DOOR_CONNECTIONS,
+  REPEATABLE_BYTES_MAX,
+} from '../config/config.ts'
 
 /**
  * The two built-in templates, and their common parts.
@@ -163,15 +168,6 @@ const EXTRA_LINES = `
 {{#each extra}}
     {{this}}
 {{/each}}`
-
-/**
- * Under load, `leastconn` of HAProxy 3.2 sometimes overlooks a server that another thread is moving, and queues the
- * request. Only a server with a `maxconn` takes requests from the queue. Without one, about 1 of 2,000 got a 503.
- * The sum for 20,000 servers must stay below `ONLY_DOOR_CONNECTIONS`.
- *
- * `slowstart` would lower any `maxconn` to 1 at first. So such a pool takes the less busy of two random servers.
- */
-const HIGH_MAXCONN = 49_000
 
 /** Settings for both backends of a pool. */
 const BACKEND = `

@@ -8,6 +8,7 @@ import {
   DASHBOARD_BACKEND,
   dashboardOrigin,
   dashboardPath,
+  checkTimeoutOf,
   doorPath,
   EXTRA,
   fnv1a,
@@ -239,7 +240,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     checkHost: check.host,
     checkExpect: check.expect,
     checkPort: check.port,
-    checkTimeoutMs: check.timeout,
+    checkTimeoutMs: checkTimeoutOf(pool),
     checkFall: check.fall,
     checkRise: check.rise,
     /** The intervals between checks of a server that is up, changing its state, or down. */

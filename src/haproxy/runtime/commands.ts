@@ -74,6 +74,7 @@ const MAINT_BITS = 0x01 | 0x02 | 0x20 | 0x40
 const DRAIN_BITS = 0x08 | 0x10
 /** This bit is set in `srv_check_state` or `srv_agent_state` if the server has such a check. */
 const HAS_CHECK_BIT = 0x02
+const IS_CHECKING_BIT = 0x01
 /**
  * A server in `show servers state`. The columns are be_id, be_name, srv_id, srv_name, srv_addr,
  * srv_op_state, srv_admin_state, srv_uweight, five others, srv_check_state, srv_agent_state,
@@ -95,6 +96,7 @@ export function parseServersState(text: string): Map<string, ObservedServer> {
       admin: adminOf(Number(admin)),
       isUp: state !== '0',
       isChecked: ((Number(check) | Number(agentCheck)) & HAS_CHECK_BIT) !== 0,
+      isChecking: (Number(check) & IS_CHECKING_BIT) !== 0,
     })
   }
   return states

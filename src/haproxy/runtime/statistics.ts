@@ -121,7 +121,8 @@ function serverCountersOf(row: StatRow) {
     errors: count('hrsp_5xx'),
     broken: count('eresp'),
     connectErrors: count('econ'),
-    retries: count('wretr'),
+    // A request that is sent again to another server after a bad answer counts as both.
+    retries: Math.max(count('wretr'), count('wredis')),
     meanMs: count('rtime'),
   }
 }
@@ -179,20 +180,12 @@ export function sessionsOn(server: ServerStatistics | undefined): number {
   return server === undefined ? 0 : server.traffic.sessions + server.traffic.queued
 }
 
-/** Adds the figures in the answer to `show stat` to the servers. The keys are `backend/server`. */
+/** Adds the sessions in the answer to `show stat` to the servers. The keys are `backend/server`. */
 export function addStatistics(servers: Map<string, ObservedServer>, stat: string): void {
   for (const [key, found] of statisticsByServer(stat)) {
     const server = servers.get(key)
-    if (server === undefined) continue
-    const { responseMs, requests, retries, redispatches } = found.traffic
-    servers.set(key, {
-      sessions: sessionsOn(found),
-      responseMs,
-      requests,
-      // A request that is sent again to another server after a bad answer counts as both.
-      retries: Math.max(retries, redispatches),
-      ...server, // last, because V8 would give each object that begins with a spread a class of its own
-    })
+    // The spread is last, because V8 would give each object that begins with one a class of its own.
+    if (server !== undefined) servers.set(key, { sessions: sessionsOn(found), ...server })
   }
 }
 

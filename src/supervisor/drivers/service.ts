@@ -4,6 +4,7 @@ import {
   listeningPorts,
   messageOf,
   portHolder,
+  type ProbeTarget,
   sleep,
   type Timer,
 } from '../../base/index.ts'
@@ -220,6 +221,16 @@ export class Service implements ManagedService {
     this.mustRestart = true
     this.#saveRecord()
     this.#deps.onChange(this.status)
+  }
+
+  /** The readiness probe of the running instance. Undefined without one. */
+  get readinessTarget(): ProbeTarget | undefined {
+    const target = readinessOf(this.spec)
+    if (target === undefined || this.#instance === undefined) return undefined
+    const { containerIp, ip = target.ip } = this.#instance
+    const isOwnPort = containerIp !== undefined && target.port === this.spec.port
+    const port = (isOwnPort ? this.spec.containerPort : undefined) ?? target.port
+    return { ...target, ip: containerIp ?? ip, port }
   }
 
   /** Makes the supervisor replace the instance, because it is not well. */
@@ -439,22 +450,19 @@ export class Service implements ManagedService {
       if (asked === this.#instance) this.#apply(this.#core.probed(problem, this.#nowMs()))
       return
     }
-    const target = readinessOf(this.spec)
+    const target = this.readinessTarget
     const instance = this.#instance
     if (target === undefined || instance === undefined) return
-    const { containerIp } = instance
-    const ip = containerIp ?? instance.ip ?? target.ip
-    const isOwnPort = containerIp !== undefined && target.port === this.spec.port
-    const port = (isOwnPort ? this.spec.containerPort : undefined) ?? target.port
     const { signal } = this.#probeAbort
     const { clock } = this.#deps
-    const result = await checkReadiness({ ...target, ip, port }, { timeoutMs, clock, signal })
+    const result = await checkReadiness(target, { timeoutMs, clock, signal })
     if (instance !== this.#instance) return
     const { failure, advice, limit } = result
     this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
     const isAnswer = target.kind === 'http' && (failure === 'status' || advice !== undefined)
     const problem = isAnswer ? `GET ${target.path} ${result.problem}` : result.problem
-    const elsewhere = failure === 'refused' ? this.#listensElsewhere(instance, ip, port) : undefined
+    const elsewhere =
+      failure === 'refused' ? this.#listensElsewhere(instance, target.ip, target.port) : undefined
     this.#apply(
       this.#core.probed(elsewhere?.problem ?? problem, this.#nowMs(), elsewhere?.advice ?? advice),
     )

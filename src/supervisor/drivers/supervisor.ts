@@ -9,6 +9,7 @@ import {
   sleep,
   type Timer,
   waitForLock,
+  probe,
 } from '../../base/index.ts'
 import { DockerClient, pullImage } from '../../docker/index.ts'
 import { AlreadySupervisedError, StateDirError } from '../errors.ts'
@@ -61,6 +62,8 @@ const NO_IMAGE = 'the old instance keeps running, because there is no image for 
 const ENGINE_MS_MAX = 5_000
 /** Maximum time that an instance near its `mem_limit` waits for a server of another host. */
 const LEAK_TURN_MS = 60_000
+/** The time in which a process that does not hang answers its `ready` page. */
+const ANSWER_MS = 3_000
 /** Maximum wait for the previous agent, which may still be stopping. */
 const LOCK_WAIT_MS = 2000
 
@@ -327,9 +330,7 @@ export class Supervisor implements AsyncDisposable {
    * @returns false if nothing is done now. The caller may ask again
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
-    const service = [...this.#services.values()].find(
-      ({ status }) => status.instance?.id === instanceId,
-    )
+    const service = this.#withInstance(instanceId)
     if (service === undefined || !this.#canReplace(service)) return false
     const { name, pid } = service.status
     const isAllowed = isBroken(cause)
@@ -340,6 +341,14 @@ export class Supervisor implements AsyncDisposable {
     this.#deps.log.warn({ service: name, pid, reason }, 'a service is not well')
     service.replace(cause)
     return true
+  }
+
+  /** True if the instance answers its page `ready.http` now, with any status. An open port is no answer. */
+  async answersReadyProbe(instanceId: string): Promise<boolean> {
+    const target = this.#withInstance(instanceId)?.readinessTarget
+    if (target?.kind !== 'http') return false
+    const options = { timeoutMs: ANSWER_MS, clock: this.#deps.clock, signal: this.#ended.signal }
+    return (await probe(target, options)).code !== undefined
   }
 
   /**
@@ -436,6 +445,10 @@ export class Supervisor implements AsyncDisposable {
 
   #named(name: string): Service[] {
     return [...this.#services.values()].filter(({ spec }) => spec.name === name)
+  }
+
+  #withInstance(id: string): Service | undefined {
+    return [...this.#services.values()].find(({ status }) => status.instance?.id === id)
   }
 
   #canReplace({ owner, state, spec, status, replaceCause }: Service): boolean {

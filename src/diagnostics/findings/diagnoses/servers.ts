@@ -31,6 +31,11 @@ import {
   whyCommand,
 } from './diagnosis.ts'
 
+const OUTLIER_HEADLINES = {
+  hung: { present: ['hangs', 'hang'], past: 'hung' },
+  failing: { present: ['answers with errors', 'answer with errors'], past: 'answered with errors' },
+} as const
+
 export const SERVER_DIAGNOSES = {
   serving: {
     severity: 'ok',
@@ -99,6 +104,17 @@ export const SERVER_DIAGNOSES = {
     },
     headline: { present: ['keeps failing', 'keep failing'], past: 'kept failing' },
   },
+  outlier: {
+    severity: 'wrong',
+    sentence: outlierSentence,
+    headline: ({ guard }) =>
+      guard?.guard === 'outlier' ? OUTLIER_HEADLINES[guard.cause] : is('ejected'),
+    cause: outlierSentence,
+    advice: about => [
+      'Muster replaces a service that it runs. Restart any other server yourself.',
+      whyCommand(about),
+    ],
+  },
   slow: {
     severity: 'wrong',
     effect: 'slow',
@@ -114,7 +130,7 @@ export const SERVER_DIAGNOSES = {
       const { errors5xx, requests, connectErrors } = about.server?.traffic ?? {}
       return say`${nameAndTraffic(about)} and its checks pass, but ${errors5xx} of ${requests} requests since its start or HAProxy's last reload were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
     },
-    headline: { present: ['answers with errors', 'answer with errors'], past: 'answered with errors' },
+    headline: OUTLIER_HEADLINES.failing,
     cause: () => 'The health check passes, but other requests fail',
     advice: () => ['See which requests fail.', 'muster logs access'],
   },
@@ -190,4 +206,12 @@ export const SERVER_DIAGNOSES = {
 function wasDrained(about: Case): string {
   const { by, since, reason } = about.drain ?? {}
   return say`${about.name} was drained by ${by} ${ago(about, since)}${ifKnown` (${quoteLine(reason)})`}`
+}
+
+/** Only the balancer itself has the guard. Other nodes know the server's reason. */
+function outlierSentence(about: Case): string {
+  const { guard, server, service } = about
+  const fault =
+    guard === undefined ? say`${nameAndTraffic(about)}: ${server?.reason}` : guardSentence(about)
+  return say`${fault}${ifKnown`; ${service?.name} ${service?.replacement}`}`
 }

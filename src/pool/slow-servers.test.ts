@@ -1,0 +1,100 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { SlowServers, type SpeedSample, scaledWeights } from './slow-servers.ts'
+
+let nowMs = 0
+const later = () => (nowMs += 5_000)
+
+/** Takes samples of the servers of one pool, with `perLook` requests each in between. */
+function looks(slow: SlowServers, times: number, responsesMs: readonly number[], perLook = 100): void {
+  for (let look = 0; look <= times; look++)
+    slow.sample(
+      responsesMs.map(
+        (responseMs, i): SpeedSample => ({
+          key: `s${i}`,
+          pool: 'web',
+          responseMs,
+          requests: look === 0 ? 0 : perLook,
+        }),
+      ),
+      later(),
+    )
+}
+
+const sharesOf = (slow: SlowServers, count: number) =>
+  Array.from({ length: count }, (_, i) => slow.shareOf(`s${i}`))
+
+test('a server three times slower than the others gets half of its traffic, later a quarter', () => {
+  const slow = new SlowServers()
+  looks(slow, 2, [10, 12, 11, 200])
+  expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 1])
+  looks(slow, 1, [10, 12, 11, 200])
+  expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 0.5])
+  looks(slow, 3, [10, 12, 11, 200])
+  looks(slow, 9, [10, 12, 11, 200])
+  expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 0.25])
+  looks(slow, 6, [10, 12, 11, 12])
+  expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 1])
+})
+
+test('slow servers keep their traffic if the difference, the requests or the pool are small', () => {
+  const cases: readonly (readonly [readonly number[], number])[] = [
+    [[1, 1, 1, 40], 100],
+    [[10, 500], 100],
+    [[10, 10, 10, 500], 3],
+  ]
+  for (const [responsesMs, perLook] of cases) {
+    const slow = new SlowServers()
+    looks(slow, 9, responsesMs, perLook)
+    expect(sharesOf(slow, responsesMs.length)).toEqual(responsesMs.map(() => 1))
+  }
+  const many = new SlowServers()
+  looks(many, 20, [10, 10, 10, 500, 500])
+  expect(sharesOf(many, 5).filter(share => share < 1).length).toBe(1)
+})
+
+test('a slow server gets its full share back when it is fast again, or when only two servers are left', () => {
+  const look = (slow: SlowServers, times: number, responsesMs: readonly number[]) => {
+    for (let i = 0; i < times; i++) {
+      const samples = responsesMs.map((responseMs, at) => ({
+        responseMs,
+        requests: Math.round(30 * slow.shareOf(`s${at}`)),
+      }))
+      slow.sample(
+        samples.map((sample, at) => ({ ...sample, key: `s${at}`, pool: 'web' })),
+        later(),
+      )
+    }
+  }
+  const slow = new SlowServers()
+  look(slow, 12, [10, 12, 11, 400])
+  expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 0.25])
+  look(slow, 20, [10, 12, 11, 12])
+  expect(sharesOf(slow, 4)).toEqual([1, 1, 1, 1])
+  const shrunk = new SlowServers()
+  look(shrunk, 12, [400, 12, 11])
+  expect(sharesOf(shrunk, 2)).toEqual([0.25, 1])
+  look(shrunk, 1, [400, 12])
+  expect(sharesOf(shrunk, 2)).toEqual([1, 1])
+})
+
+test('weights are whole numbers up to 256, and do not change while no server is slow', () => {
+  const server = fc.record({
+    weight: fc.integer({ min: 0, max: 256 }),
+    share: fc.constantFrom(1, 1, 0.5, 0.25),
+  })
+  fc.assert(
+    fc.property(fc.array(server, { minLength: 1, maxLength: 20 }), servers => {
+      const weights = scaledWeights(servers)
+      for (const [i, weight] of weights.entries()) {
+        expect(Number.isInteger(weight) && weight <= 256).toBe(true)
+        expect(weight === 0).toBe(servers[i]?.weight === 0)
+      }
+      if (servers.every(({ share }) => share === 1))
+        expect(weights).toEqual(servers.map(({ weight }) => weight))
+    }),
+  )
+  expect(scaledWeights([1, 1, 1].map((weight, i) => ({ weight, share: i === 0 ? 0.5 : 1 })))).toEqual([
+    4, 8, 8,
+  ])
+})
