@@ -249,6 +249,13 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.requestQueue.waitListeners.add(listener)
   }
 
+  /** Lets requests wait longer than `hold.time`, because a server of these pools is starting. Call it each second. */
+  setStartingPools(pools: readonly string[]): void {
+    const { requestQueue, control } = this.#parts
+    requestQueue.setStartingPools(new Set(pools))
+    control.markStarting(pools).catch(() => undefined) // the next call tries again
+  }
+
   /** Reports when a guard begins or stops acting. */
   onGuard(listener: (change: GuardChange) => void): () => void {
     return this.#parts.reconciler.decisions.guardListeners.add(listener)

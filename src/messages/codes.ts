@@ -368,13 +368,8 @@ export type Warning =
       readonly first: string | undefined
       readonly services: readonly string[]
     }
-  /** With `min: 0`, requests cannot wait long enough for a start. `startMs` is undefined if they cannot wait at all. */
-  | {
-      readonly code: 'hold-too-short'
-      readonly pool: string
-      readonly holdMs: number
-      readonly startMs: number | undefined
-    }
+  /** A pool has `min: 0`, but its requests cannot wait for a start. */
+  | { readonly code: 'cannot-hold'; readonly pool: string }
   /** Replicas have had more requests than workers, and have failed their health checks meanwhile. */
   | { readonly code: 'checks-overloaded'; readonly pool: string; readonly concurrency: number }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */

@@ -299,10 +299,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
       : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
   'checks-overloaded': ({ pool, concurrency }) =>
     say`replicas of pool ${pool} have failed their health checks while they were full, so the others got even more. A check may wait behind the requests. Write balancer.pools.${pool}.max_connections: ${concurrency}, so that requests wait in the balancer`,
-  'hold-too-short': ({ pool, holdMs, startMs }) =>
-    startMs === undefined
-      ? say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`
-      : say`the first replica of pool ${pool} took about ${age(startMs)} to start, but requests wait only ${age(holdMs)}, so some have failed. Raise balancer.pools.${pool}.hold.time, or write min: 1`,
+  'cannot-hold': ({ pool }) =>
+    say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
   'cut-off': ({ isLinkDown }) =>
     say`this balancer is cut off from the network: ${isLinkDown ? 'its interface is down, or has no cable' : 'no server and no other balancer answers it'}. Check the cable and the switch`,
   'clock-differs': ({ ahead, behind, differenceMs }) =>

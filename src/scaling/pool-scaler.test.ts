@@ -98,17 +98,22 @@ test('a waiting request ends a sleep before the next second', () => {
   expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(1)
 })
 
-test('a start that outlasts hold.time is named until a start is quick enough', () => {
-  const scaler = scalerOf([host('a', { min: 0 })])
-  scaler.hearUsage(new Map([['a', USAGE]]))
+test('requests wait while a replica of a pool with min: 0 starts, and not when a start has failed', () => {
+  const isStarting = (...shares: Partial<Share>[]) =>
+    scalerOf(shares.map((share, i) => host(`h${i}`, { min: 0, serving: 0, ...share }))).isStarting()
+  expect(isStarting({ starting: 1 }, {})).toBe(true)
+  expect(isStarting({}, {})).toBe(false)
+  expect(isStarting({ failed: 1 }, { starting: 1 })).toBe(false)
+})
+
+test('requests wait for the first server of a command until scale.timeout is over', () => {
+  const scale = { min: 0, max: 2, concurrency: 1, down_after: 600_000, timeout: 120_000 }
+  const scaler = scalerOf([], { ...WEB, scale })
   run(scaler, 1, { ready: 0 })
+  expect(scaler.isStarting()).toBe(false)
   scaler.wake()
-  run(scaler, 10, { ready: 0, inFlight: 1 })
-  run(scaler, 4, { ready: 0, failed: 1 })
-  run(scaler, 30, { ready: 1 })
-  expect(scaler.warnings(10_000)).toMatchObject([{ code: 'hold-too-short', startMs: 15_000 }])
-  expect(scaler.warnings(20_000)).toEqual([])
-  scaler.wake()
-  run(scaler, 1, { ready: 1, good: 1 })
-  expect(scaler.warnings(10_000)).toEqual([])
+  run(scaler, 119, { ready: 0, inFlight: 1 })
+  expect(scaler.isStarting()).toBe(true)
+  run(scaler, 1, { ready: 0, inFlight: 1 })
+  expect(scaler.isStarting()).toBe(false)
 })

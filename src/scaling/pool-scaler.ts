@@ -34,10 +34,8 @@ export class PoolScaler {
   readonly #usages = new Map<string, { readonly usage: Usage; readonly at: number }>()
   /** The members whose number has been taken over. */
   #known: ReadonlySet<string> = new Set()
-  /** Defined from the end of a sleep until the first replica serves. */
-  #waking: { readonly at: number; hasFailed: boolean } | undefined
-  /** Defined if requests have failed during the last start after a sleep. */
-  #lateStartMs: number | undefined
+  /** The end of the last sleep. Undefined as soon as a server is up. */
+  #wokenAt: number | undefined
   /** The last time when checks failed while the replicas had more requests than workers. */
   #checksOverloadedAt = Number.NEGATIVE_INFINITY
 
@@ -53,12 +51,25 @@ export class PoolScaler {
     return this.#settings().concurrency
   }
 
+  /**
+   * True while requests should wait for the first replica after a sleep. A host counts a start as failed after
+   * three crashes, or after `ready.timeout`. A command or an engine does not tell, so it gets `scale.timeout`.
+   */
+  isStarting(): boolean {
+    const { min, settings, shares } = this.pool
+    if (settings.scale !== null)
+      return (
+        this.#wokenAt !== undefined && (this.#seconds - this.#wokenAt) * 1_000 < settings.scale.timeout
+      )
+    const all = [...shares.values()]
+    return min === 0 && sumOf(all, 'starting') > 0 && sumOf(all, 'failed') === 0
+  }
+
   /** @param holdMs how long a request can wait for a server */
   warnings(holdMs: number): Warning[] {
     const { name: pool, min, max, conflict } = this.pool
-    const startMs = holdMs === 0 ? undefined : this.#lateStartMs
-    const isShort = min === 0 && max > 0 && (holdMs === 0 || (startMs ?? 0) > holdMs)
-    const hold = isShort ? ({ code: 'hold-too-short', pool, holdMs, startMs } as const) : undefined
+    const hold =
+      min === 0 && max > 0 && holdMs === 0 ? ({ code: 'cannot-hold', pool } as const) : undefined
     const concurrency = this.concurrency()
     const isRecent =
       this.#seconds - this.#checksOverloadedAt < WARNING_SECONDS &&
@@ -90,7 +101,7 @@ export class PoolScaler {
     if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
     this.raiseTo(1)
     this.#advice = { ...this.#advice, reason: { code: 'woken' } } // the request is not counted yet
-    this.#waking = { at: this.#seconds, hasFailed: false }
+    this.#wokenAt = this.#seconds
     return true
   }
 
@@ -137,8 +148,8 @@ export class PoolScaler {
     }
     const wasAsleep = this.#advice?.wanted === 0
     this.#advice = this.#rule.step(second, this.#settings())
-    if (wasAsleep && this.#advice.wanted > 0) this.#waking = { at: this.#seconds, hasFailed: false }
-    this.#watchStart(own)
+    if (wasAsleep && this.#advice.wanted > 0) this.#wokenAt = this.#seconds
+    if (own.ready > 0 || this.#advice.wanted === 0) this.#wokenAt = undefined
   }
 
   /** Takes a number as if the traffic had needed it just now. */
@@ -177,14 +188,6 @@ export class PoolScaler {
       downAfterMs: settings.scale?.down_after ?? downAfterMs,
       concurrency: settings.scale?.concurrency ?? concurrency ?? settings.max_connections ?? undefined,
     }
-  }
-
-  #watchStart({ ready, failed }: OwnCounts): void {
-    if (this.#waking === undefined) return
-    this.#waking.hasFailed ||= failed > 0
-    if (ready > 0)
-      this.#lateStartMs = this.#waking.hasFailed ? (this.#seconds - this.#waking.at) * 1_000 : undefined
-    if (ready > 0 || this.#advice?.wanted === 0) this.#waking = undefined
   }
 }
 

@@ -23,7 +23,7 @@ interface ScalingDeps extends CounterDeps {
   readonly peers: PeerQueries
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly overrides: Pick<Overrides, 'get'>
-  readonly balancer: Pick<Balancer, 'onWait' | 'status'>
+  readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
   /** Returns the balancer's pools in force. */
   readonly pools: () => Readonly<Record<string, ScaledSettings>>
   readonly onSettings: (listener: () => void) => () => void
@@ -197,6 +197,8 @@ export class Scaling {
   }
 
   #announce(): void {
+    const starting = [...this.#scalers].filter(([, scaler]) => scaler.isStarting())
+    this.#deps.balancer.setStartingPools(starting.map(([pool]) => pool))
     const demands = this.demands()
     const json = JSON.stringify(
       demands.map(({ pool, service, min, max, wanted, reason, troubles }) => [

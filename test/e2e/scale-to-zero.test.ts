@@ -1,5 +1,8 @@
 /** `min: 0`: the last replica stops when nobody comes, and the next request starts one. */
 import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { ask, PATIENT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
@@ -66,15 +69,42 @@ test('status warns if requests cannot wait for the first replica', { tags: 'long
   await using tier = await Tier.open()
   const { balancer } = await startSleeping(tier, { check: PATIENT_CHECK, hold: { time: '0s' } })
   expect(await tier.ask(balancer, 'why', 'web').catch(String)).toContain('its requests cannot wait')
-  await tier.exec('sed', '-i', 's/"0s"/"10ms"/', `${balancer.directory}/muster.yaml`)
-  await tier.ask(balancer, 'apply')
-  await eventually(
-    async () => `${await ask(tier.site)} ${await tier.ask(balancer, 'status').catch(String)}`,
-    text => text.includes('Raise balancer.pools.web.hold.time'),
-  )
 })
 
-async function startSleeping(tier: Tier, web: object, otherPools: object = {}) {
+test('the first requests wait while their replica starts, also beyond hold.time and timeouts.server', async () => {
+  await using tier = await Tier.open()
+  const { answers, gate } = await wakeSlowly(tier)
+  writeFileSync(gate, 'true')
+  expect(await answers).toEqual([200, 200, 200])
+})
+
+test('the first requests get a 503 when the start of their replica fails', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const { answers, gate } = await wakeSlowly(tier)
+  writeFileSync(gate, 'exit 1')
+  expect(await answers).toEqual([503, 503, 503])
+})
+
+/** Sends a GET, a POST and an upload, and resolves when they have outlasted both time limits. The start waits for a script in `gate`. */
+async function wakeSlowly(tier: Tier) {
+  const gate = join(tier.directory, 'gate')
+  const command = `until [ -s ${gate} ]; do sleep 0.1; done; . ${gate}; exec ${process.execPath} ${tier.webapp}`
+  const web = { check: PATIENT_CHECK, hold: { time: '4s' }, timeouts: { server: '6s' } }
+  await startSleeping(tier, web, {}, command)
+  const requests = [{}, { method: 'POST', body: 'x' }, { method: 'POST', body: 'x'.repeat(20_000) }]
+  const answers = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))
+  expect(await Promise.race([answers, sleep(7_000, 'waiting')])).toBe('waiting')
+  return { answers, gate }
+}
+
+async function startSleeping(
+  tier: Tier,
+  web: object,
+  otherPools: object = {},
+  command: string | string[] = [process.execPath, tier.webapp],
+) {
   const routes = Object.keys(otherPools).map(pool => ({ path: `/${pool}`, pool }))
   const frontends = { http: { bind: new URL(tier.site).host, pool: 'web', routes } }
   const balancer = tier.balancer(
@@ -88,7 +118,7 @@ async function startSleeping(tier: Tier, web: object, otherPools: object = {}) {
     SERVER_LEDGER: '/dev/null',
   }
   const scale = { min: 0, max: 2, down_after: '1s' }
-  const service = { command: [process.execPath, tier.webapp], env, pool: 'web', port: 'auto', scale }
+  const service = { command, env, pool: 'web', port: 'auto', scale }
   const host = tier.muster('host', 2, {
     cluster: { join: [tier.gossip(1)] },
     services: { web: service },

@@ -240,7 +240,7 @@ function nameIn(warning: Warning): string | undefined {
   if ('sink' in warning) return warning.sink
   if (
     warning.code === 'scale-conflict' ||
-    warning.code === 'hold-too-short' ||
+    warning.code === 'cannot-hold' ||
     warning.code === 'checks-overloaded'
   )
     return warning.pool

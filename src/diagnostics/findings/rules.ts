@@ -342,7 +342,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['answer-refused', hasWarning('answer-refused')],
   ['scale-conflict', hasWarning('scale-conflict')],
   ['checks-overloaded', hasWarning('checks-overloaded')],
-  ['hold-too-short', hasWarning('hold-too-short')],
+  ['cannot-hold', hasWarning('cannot-hold')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
   ['warning', hasWarning('scale-command-failed', 'scale-servers-missing')],

@@ -140,7 +140,9 @@ const pool = settings({
   hold: section({
     time: duration
       .optional()
-      .describe('The longest wait. `0s`: none. Default 10s, or less if `timeouts.server` is short.'),
+      .describe(
+        'The longest wait, unless a pool with `min: 0` is starting. `0s`: none. Default 10s, or less if `timeouts.server` is short.',
+      ),
     requests: count(10_000)
       .min(1)
       .default(10_000)
@@ -564,7 +566,7 @@ const HOLD_MS_MAX = 600_000
 /**
  * `hold.time` is at least this much below `timeouts.server`, after which HAProxy ends a request.
  */
-const HOLD_SPARE_MS = 500
+export const HOLD_SPARE_MS = 500
 
 function completePool(
   name: string,

@@ -5,6 +5,7 @@ import type { ObservedServer } from '../../pool/index.ts'
 import { BindError, RuntimeSocketError } from '../config/errors.ts'
 import { type Attachment, type Attachments, parseShown, type Reference } from '../file/attachments.ts'
 import { bindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
+import { startingCommand } from '../file/lua.ts'
 import {
   assertSuccess,
   type Command,
@@ -134,6 +135,13 @@ export class HaproxyControl {
         this.#log.debug({ command: commandLine(command) }, 'sent to HAProxy')
       for (const [i, command] of commands.entries()) assertSuccess(command, replies[i] ?? '')
     })
+  }
+
+  /** Tells the current worker that a server of these pools is starting. Can be called at any time. @throws RuntimeSocketError */
+  async markStarting(pools: readonly string[]): Promise<void> {
+    if (pools.length === 0) return
+    const lines = ['experimental-mode on', ...pools.map(startingCommand)] // version 2.6 needs it for `set var`
+    await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 
   /** Asks the worker what it has loaded from these files. @throws RuntimeSocketError */

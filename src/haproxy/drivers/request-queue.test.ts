@@ -412,6 +412,7 @@ async function doorFor(served: () => Promise<ServingPools>) {
     path: join(directory, 'web.sock'),
     owner: undefined,
     waitMsMax: 10_000,
+    answerMsMax: 29_500,
     requestsMax: 10,
     forwardLimits,
   }

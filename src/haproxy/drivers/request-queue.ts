@@ -9,6 +9,7 @@ import {
   speaksPlainHttp,
   type WorkerUser,
 } from '../config/config.ts'
+import { HOLD_SPARE_MS } from '../config/schema.ts'
 import { forward, type ForwardLimits, HEADER_BYTES_MAX, WORKER_PID_HEADER } from './forward.ts'
 
 /** A pool whose requests wait here while it has no server. */
@@ -19,6 +20,8 @@ export interface QueuedPool {
   /** The socket's owner, if it is not the agent's user. */
   readonly owner: WorkerUser | undefined
   readonly waitMsMax: number
+  /** HAProxy waits for an answer a little longer than this. */
+  readonly answerMsMax: number
   readonly requestsMax: number
   /**
    * Undefined if the request queue cannot forward requests, because servers need TLS, HTTP/2 or the
@@ -35,7 +38,8 @@ export function queuedPools(config: BalancerConfig): QueuedPool[] {
     const forwardLimits = speaksPlainHttp(pool)
       ? { connectMs: timeouts.connect, answerMs: timeouts.server }
       : undefined
-    const limits = { waitMsMax: hold.time, requestsMax: hold.requests, forwardLimits }
+    const answerMsMax = timeouts.server - HOLD_SPARE_MS
+    const limits = { waitMsMax: hold.time, answerMsMax, requestsMax: hold.requests, forwardLimits }
     return [{ name, path: doorPath(config, name), owner: config.workerUser, ...limits }]
   })
 }
@@ -81,6 +85,8 @@ interface Shared {
   bytes: number
   /** Pools that an operator has emptied. Their requests do not wait. */
   stoppedPools: ReadonlySet<string>
+  /** Pools whose first server is starting. Their requests wait longer than `waitMsMax`. */
+  startingPools: ReadonlySet<string>
   readonly listeners: Map<string, Listener>
 }
 
@@ -108,6 +114,9 @@ interface HeldRequest {
  * again. A request gets a 503 with `Retry-After` if it waits too long, if too many wait, or if
  * it is too large for HAProxy to repeat.
  *
+ * While a pool's first server is starting, a request can wait longer than `timeouts.server`. It gets a 425
+ * just before that time, and HAProxy sends it here again. HAProxy's `retries` limit this: to 15 minutes by default.
+ *
  * An old worker from before a reload does not know new servers. After a 425 it would only send
  * the request to the request queue again. So the request queue itself forwards such a request to a server of the
  * new worker. If that server cannot be reached, the request continues to wait. If the server
@@ -120,7 +129,12 @@ export class RequestQueue {
   readonly waitListeners: Listeners<string>
   readonly #deps: RequestQueueDeps
   readonly #listeners = new Map<string, Listener>()
-  readonly #shared: Shared = { bytes: 0, stoppedPools: new Set(), listeners: this.#listeners }
+  readonly #shared: Shared = {
+    bytes: 0,
+    stoppedPools: new Set(),
+    startingPools: new Set(),
+    listeners: this.#listeners,
+  }
   /** Defined while a poll is planned or running. */
   #timer: Timer | undefined
   #isStopped = false
@@ -145,6 +159,11 @@ export class RequestQueue {
   /** Answers the requests of these pools with 503 at once, because no server is expected soon. */
   setStoppedPools(pools: ReadonlySet<string>): void {
     this.#shared.stoppedPools = pools
+  }
+
+  /** Lets the requests of these pools wait on, because a server is starting. */
+  setStartingPools(pools: ReadonlySet<string>): void {
+    this.#shared.startingPools = pools
   }
 
   /** Opens these pools' sockets, and closes all others. Logs an error if one does not open. */
@@ -205,7 +224,7 @@ export class RequestQueue {
     )
     for (const listener of busy) {
       if (serving !== undefined) listener.release(serving)
-      listener.refuseExpired(clock.nowMs())
+      listener.answerExpired(clock.nowMs())
     }
   }
 }
@@ -317,8 +336,13 @@ class Listener {
     this.#onWaiting()
   }
 
-  refuseExpired(nowMs: number): void {
-    for (const held of this.waiting) if (nowMs >= held.untilMs) this.#answer(held, 503)
+  answerExpired(nowMs: number): void {
+    const isStarting = this.#shared.startingPools.has(this.pool.name)
+    for (const held of this.waiting) {
+      if (nowMs < held.untilMs) continue
+      if (!isStarting || held.wasLost) this.#answer(held, 503)
+      else if (nowMs >= held.sinceMs + this.pool.answerMsMax) this.#answer(held, 425)
+    }
   }
 
   async close(): Promise<void> {

@@ -31,6 +31,14 @@ export function watchLines(repeatsMax: number): string[] {
   ]
 }
 
+/**
+ * Returns the command that lets the uploads of a pool wait on in `muster_wait`, because a server is starting.
+ * It holds for 5 s, so a killed agent leaves no request waiting.
+ */
+export function startingCommand(pool: string): string {
+  return `set var proc.muster_starting.${pool.replaceAll(/\W/g, '_')} date(5)`
+}
+
 /** Tells whether a line of HAProxy 2.6 only says that it has refused to yield after a reset. See below. */
 export function isLuaNoise(line: string): boolean {
   return line.includes("Lua function 'muster_watch': aborting Lua processing")
@@ -118,7 +126,9 @@ end
 -- Waits until a server is up. HAProxy has not read the request's body, so its size does not matter.
 local function wait(txn, wait_ms)
   local until_ms = now_ms() + wait_ms
-  while txn.f:be_conn_free() >= ${ONLY_DOOR_CONNECTIONS} and now_ms() < until_ms do core.msleep(50) end
+  local starting = 'proc.muster_starting.' .. txn.f:be_name():match('^[^.]+'):gsub('%W', '_')
+  local function may_wait() return now_ms() < until_ms or txn.f:date() < (txn:get_var(starting) or 0) end
+  while txn.f:be_conn_free() >= ${ONLY_DOOR_CONNECTIONS} and may_wait() do core.msleep(50) end
 end
 
 -- Runs before each attempt of a request in \`POOL.unsafe\`, and gives no value. \`leastconn\` prefers dead servers, so

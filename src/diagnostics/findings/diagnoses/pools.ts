@@ -102,7 +102,7 @@ export const POOL_DIAGNOSES = {
   'answer-refused': { severity: 'wished', sentence: warningSentence },
   'scale-conflict': { severity: 'wished', isNotice: true, sentence: warningSentence },
   'checks-overloaded': { severity: 'wished', isNotice: true, sentence: warningSentence },
-  'hold-too-short': { severity: 'wished', isNotice: true, sentence: warningSentence },
+  'cannot-hold': { severity: 'wished', isNotice: true, sentence: warningSentence },
   'unlisted-proxy': { severity: 'wished', sentence: warningSentence },
 } satisfies Record<string, Diagnosis>
 
