@@ -16,6 +16,7 @@ import {
   type NamedServer,
   operatorOf,
   type Reason,
+  STICKY_SESSION_MS,
   type WantedServer,
 } from '../pool/index.ts'
 import type { Journal } from '../journal/index.ts'
@@ -64,7 +65,8 @@ const REFRESH_MS = 1_000
 /** Maximum pause between two requests for the records of the other balancers. */
 const SYNC_PAUSE_MS_MAX = 30_000
 
-type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'>
+type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
+  Pick<ServiceDrainAnswer, 'quietMs'>
 
 /**
  * Applies operators' drains on this balancer, saves them, and syncs them with other balancers.
@@ -241,10 +243,20 @@ export class BalancerDrains {
     const servers = this.#poolServers().filter(matches)
     // `matches` ignores the state, because the service may already be draining.
     const poolBelowMinimum = this.#findPoolBelowMinimum(matches)
-    const use = await this.#serverUse([formatAddress(address)], servers, { phase, withAges: false })
+    const { quietMs = STICKY_SESSION_MS, ...use } = await this.#serverUse(
+      [formatAddress(address)],
+      servers,
+      { phase, withAges: false },
+    )
+    const isSticky = servers.some(({ pool }) => this.#balancer.isSticky(pool))
     // While new clients can come, 1 request counts as open, so that the service is not stopped.
     const sessions = use.getsNewClients ? Math.max(1, use.sessions) : use.sessions
-    return { sessions, hasStickyClients: use.hasStickyClients, poolBelowMinimum }
+    return {
+      sessions,
+      hasStickyClients: use.hasStickyClients,
+      poolBelowMinimum,
+      quietMs: isSticky ? Math.min(quietMs, STICKY_SESSION_MS) : undefined,
+    }
   }
 
   /** Sums up how HAProxy uses these addresses and their servers. */
@@ -271,6 +283,7 @@ export class BalancerDrains {
     return {
       sessions: usages.reduce((sum, usage) => sum + usage.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : ages.reduce((a, b) => Math.max(a, b)),
+      quietMs: usages[0]?.quietMs, // a service asks about one address
       getsNewClients:
         usages.some(usage => (allowsStickyClients ? usage.isOpen : usage.isReachable)) ||
         servers.some(({ state }) => !allowedStates.includes(state)),

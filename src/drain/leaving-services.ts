@@ -11,7 +11,7 @@ import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   type Drainer,
-  PATIENT_DRAIN_MS,
+  patientStopOf,
   type ServiceStatus,
   stopDelayOf,
   type Supervisor,
@@ -27,7 +27,7 @@ import {
   SERVICE_CALL,
   type ServiceDrainRequest,
 } from './queries.ts'
-import { type ServiceUse, waitUntilUnused } from './service-drain.ts'
+import { type ServiceUse, waitUntilUnused, withStickySessions } from './service-drain.ts'
 import { waitForTraefik } from './traefik.ts'
 
 /** Maximum wait for the last requests, after the service is out of traffic. */
@@ -157,7 +157,7 @@ export class LeavingServices implements Drainer {
       // New requests wait while the last server drains, so that is always urgent.
       if (service.patience !== undefined && last === undefined)
         await this.#waitPatiently(service, request, drainMs, service.patience, signal)
-      else await this.#waitUntilUnused(service, request, drainMs, signal)
+      else await this.#waitUntilUnused({ ...service, isUnasked: false }, request, drainMs, signal)
       tags.withdraw(name, instance.id)
       leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
       if (signal.aborted || balancersIn(serf).length === 0) return
@@ -296,7 +296,7 @@ export class LeavingServices implements Drainer {
       if (patience.aborted) over.abort()
       else patience.addEventListener('abort', () => over.abort(), { once: true })
     })
-    const waitMs = Math.max(drainMs, PATIENT_DRAIN_MS)
+    const waitMs = patientStopOf(service.spec, service.isUnasked === true).drain
     await this.#waitUntilUnused(
       service,
       request,
@@ -307,7 +307,7 @@ export class LeavingServices implements Drainer {
 
   /** @returns the number of requests that are still open. Undefined if only silent balancers may have some */
   async #waitUntilUnused(
-    { name, spec }: ServiceStatus,
+    { name, spec, isUnasked, patience }: ServiceStatus,
     request: ServiceDrainRequest,
     waitMs: number,
     signal: AbortSignal,
@@ -321,7 +321,9 @@ export class LeavingServices implements Drainer {
     const untilMs = clock.nowMs() + waitMs
     const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs // `out` follows `drain`
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
-    const use = await waitUntilUnused(queryBalancers, phase, clock, signal, {
+    const keepsSessions = () => phase === 'drain' && isUnasked === true && patience?.aborted === false
+    const query = withStickySessions(queryBalancers, clock, keepsSessions)
+    const use = await waitUntilUnused(query, phase, clock, signal, {
       untilMs,
       ifSilent: spec.stop.silent,
       afterQuery: progress => {

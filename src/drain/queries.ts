@@ -98,7 +98,11 @@ export interface DrainAnswer {
   readonly moveRefusal?: MoveRefusal | undefined
 }
 
-export type ServiceDrainAnswer = Pick<DrainAnswer, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'>
+export interface ServiceDrainAnswer
+  extends Pick<DrainAnswer, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'> {
+  /** Only in a sticky pool: the time since the server's last request, at most `STICKY_SESSION_MS`. */
+  readonly quietMs?: number | undefined
+}
 
 /** Returns the first pool that a balancer says would have too few servers, as a message. */
 export function findPoolBelowMinimum(
@@ -126,6 +130,7 @@ const SERVICE_USE = jsonObject<ServiceDrainAnswer>({
   sessions: ['c', count()],
   hasStickyClients: ['b', trueOrAbsent],
   poolBelowMinimum: ['m', SERVER_COUNTS],
+  quietMs: ['q', optional(count())],
 })
 
 /** Asks who still uses a stopping service. */

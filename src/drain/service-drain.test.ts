@@ -1,7 +1,12 @@
 import { expect, test } from 'vitest'
 import type { Clock } from '../base/index.ts'
 import type { ServiceDrainAnswer } from './queries.ts'
-import { type QueryBalancers, type WaitOptions, waitUntilUnused } from './service-drain.ts'
+import {
+  type QueryBalancers,
+  type WaitOptions,
+  waitUntilUnused,
+  withStickySessions,
+} from './service-drain.ts'
 
 /** Every wait is over at once, and that much later. */
 function hurriedClock(): Clock & { nowMs(): number } {
@@ -163,4 +168,21 @@ test('a drain ends at once in a cluster without balancers', async () => {
     silent: [],
     poolBelowMinimum: undefined,
   })
+})
+
+test('sticky clients are waited for until 30 minutes after the last click, also if a reload forgets it', async () => {
+  const clock = hurriedClock()
+  const [clickMs, reloadMs] = [600_000, 900_000]
+  const ask: QueryBalancers = async () => {
+    const isKnown = clock.nowMs() >= clickMs && clock.nowMs() < reloadMs
+    const quietMs = isKnown ? clock.nowMs() - clickMs : 1_800_000
+    return { balancers: ['a'], answers: new Map([['a', { ...requests(0), quietMs }]]) }
+  }
+  await waitUntilUnused(
+    withStickySessions(ask, clock, () => true),
+    'drain',
+    clock,
+    new AbortController().signal,
+  )
+  expect(Math.floor(clock.nowMs() / 60_000)).toBe(40)
 })

@@ -4,6 +4,7 @@
  */
 import { type Clock, sleep } from '../base/index.ts'
 import type { PoolBelowMinimum } from '../messages/index.ts'
+import { STICKY_SESSION_MS } from '../pool/index.ts'
 import {
   findPoolBelowMinimum,
   QUERY_MS,
@@ -16,7 +17,7 @@ import {
  * gossip, which can spread only about ten new ones a second (docs/decisions/0004).
  */
 const PAUSE_MS_MAX = 1_000
-/** Many replicas can drain for an hour. So in a long drain, the pause is up to a thirtieth of its age, and at most 10 s. */
+/** Many replicas can drain for hours. So in a long drain, the pause is up to a thirtieth of its age, and at most 10 s. */
 const LONG_PAUSE = { share: 1 / 30, msMax: 10_000 }
 /**
  * In phase `out`, this many queries in a row must find no requests. One is not enough, because
@@ -47,6 +48,31 @@ export type QueryBalancers = () => Promise<{
   readonly balancers: readonly string[]
   readonly answers: ReadonlyMap<string, ServiceDrainAnswer>
 }>
+
+/**
+ * Lets a server of a sticky pool count as used until nobody has clicked for `STICKY_SESSION_MS`. HAProxy forgets
+ * the last request at each reload. So the time begins with this call at the earliest, and clicks are remembered here.
+ * @param isWanted false leaves the answers as they are
+ */
+export function withStickySessions(
+  query: QueryBalancers,
+  clock: Clock,
+  isWanted: () => boolean,
+): QueryBalancers {
+  let lastClickMs = clock.nowMs()
+  return async () => {
+    const { balancers, answers } = await query()
+    if (!isWanted()) return { balancers, answers }
+    for (const { quietMs = Number.POSITIVE_INFINITY } of answers.values())
+      lastClickMs = Math.max(lastClickMs, clock.nowMs() - quietMs)
+    const mayReturn = clock.nowMs() - lastClickMs < STICKY_SESSION_MS
+    const withSessions = [...answers].map(
+      ([name, answer]) =>
+        [name, { ...answer, hasStickyClients: mayReturn && answer.quietMs !== undefined }] as const,
+    )
+    return { balancers, answers: new Map(withSessions) }
+  }
+}
 
 /** Repeats the query until no balancer uses the service, the time is up or `signal` aborts. */
 export async function waitUntilUnused(

@@ -310,6 +310,8 @@ export type Warning =
   | { readonly code: 'no-ring-key'; readonly address: string }
   /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
+  /** In the last day, a stop of the service has ended with SIGKILL. */
+  | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
   /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
   | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
   /** `muster restart --everywhere` found that the service's version answers with errors. */

@@ -105,6 +105,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   exited: ({ status, orSignal, background, line, hasCrlf }) =>
     ifKnown`exit status ${status}, and process ${background} was left in the background and killed: the command must run in the foreground` ||
     say`${ifKnown`exit status ${status}` || 'ended, exit status unknown'}${ifKnown`, or ${orSignal}` || ifKnown` (${SIGNAL_STATUSES[say`${status}`]})`}${ifKnown`: ${quoteLine(line)}`}${hasCrlf === true ? CRLF : ''}`,
+  'stop-timeout': ({ timeoutMs }) =>
+    say`killed by SIGKILL, because it still ran ${age(timeoutMs)} after its stop signal`,
   killed: ({ signal, line }) =>
     say`killed by ${signal}${signal === 'SIGPIPE' ? IGNORE_PIPE : ''}${ifKnown`: ${quoteLine(line)}`}`,
   'out-of-memory': ({ line }) =>
@@ -181,6 +183,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     'cluster.balancer_key has changed, but this agent still uses the old key. To restart the agent: muster handover',
   'rpc-open': ({ address }) =>
     say`whoever reaches ${address}, so each user of this host, can read the ring key and change the ring by Serf's RPC. Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it`,
+  'stop-killed': ({ service, timeoutMs }) =>
+    say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost. If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
   'stop-waits': ({ service, silent }) =>
     say`${service} is being stopped and waits for an answer from ${silent}`,
   'turn-waits': ({ service, member }) =>

@@ -35,6 +35,7 @@ export {
   SERVER_NAME,
   serverKey,
   type Source,
+  STICKY_SESSION_MS,
   toTemplateServer,
   type WantedServer,
 } from './server.ts'

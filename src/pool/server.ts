@@ -208,3 +208,9 @@ export function refusalOf(server: Omit<WantedServer, 'state' | 'liveness'>): str
 function isInteger(value: number, min: number, max: number): boolean {
   return Number.isInteger(value) && value >= min && value <= max
 }
+
+/**
+ * Muster cannot see a session. So it takes a sticky client for gone after this time without a request.
+ * Stick tables, Tomcat and many other servers forget a client after the same time.
+ */
+export const STICKY_SESSION_MS = 1_800_000

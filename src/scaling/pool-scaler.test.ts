@@ -5,7 +5,7 @@ import type { Usage } from './calls.ts'
 import { PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 
-const WEB: ScaledSettings = { scale: null, max_connections: null, mode: 'http' }
+const WEB: ScaledSettings = { scale: null, max_connections: null, mode: 'http', sticky: null }
 const NOTHING = { arrived: 0, good: 0, failed: 0, inFlight: 0, excess: 0, queued: 0, tunnels: 0 }
 const USAGE: Usage = { downAfterMs: 20_000, measured: 1, cpu: 0, cpuWait: 0, backlog: 0 }
 
@@ -116,4 +116,12 @@ test('requests wait for the first server of a command until scale.timeout is ove
   expect(scaler.isStarting()).toBe(true)
   run(scaler, 1, { ready: 0, inFlight: 1 })
   expect(scaler.isStarting()).toBe(false)
+})
+
+test('a sticky pool sleeps only when nobody has clicked for 30 minutes', () => {
+  const scaler = scalerOf([host('a', { min: 0 })], { ...WEB, sticky: { source: true } })
+  expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(0)
+  run(scaler, 1, { ready: 1, arrived: 1, good: 1 })
+  expect(run(scaler, 29 * 60, { ready: 1 })).toMatchObject({ wanted: 1, reason: { fallsInMs: 60_000 } })
+  expect(run(scaler, 60, { ready: 1 })?.wanted).toBe(0)
 })

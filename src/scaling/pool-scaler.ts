@@ -1,6 +1,7 @@
 import { sumOf } from '../base/index.ts'
 import type { Warning } from '../messages/index.ts'
 import { DOWN_AFTER_MS, type Share } from '../placement/index.ts'
+import { STICKY_SESSION_MS } from '../pool/index.ts'
 import type { Counts, Usage, UsageRequest } from './calls.ts'
 import type { Demand } from './demand.ts'
 import type { OwnCounts } from './pool-counter.ts'
@@ -186,6 +187,7 @@ export class PoolScaler {
       min,
       max,
       downAfterMs: settings.scale?.down_after ?? downAfterMs,
+      sleepAfterMs: settings.sticky === null ? 0 : STICKY_SESSION_MS,
       concurrency: settings.scale?.concurrency ?? concurrency ?? settings.max_connections ?? undefined,
     }
   }

@@ -10,6 +10,8 @@ export interface RuleSettings {
   readonly min: number
   readonly max: number
   readonly downAfterMs: number
+  /** The last replica stays at least this long after the last request. Default 0. */
+  readonly sleepAfterMs?: number
   /** The requests that a replica works on at once. Undefined if only its processor limits it. */
   readonly concurrency: number | undefined
 }
@@ -89,6 +91,7 @@ export class ScalingRule {
   #wanted = 0
   #secondsNotFull = RECOVERY_SECONDS
   #waitSeconds = 0
+  #unusedMs = 0
   /** The requests in flight when they began to pile up. */
   #pileStart: number | undefined
 
@@ -127,7 +130,9 @@ export class ScalingRule {
     this.#peaks.add(
       Math.max(inUse, Math.min(settings.max, Math.ceil(reachable * FALL_MARGIN - ROUNDING))),
     )
-    const kept = Math.min(this.#wanted, this.#peaks.highest())
+    this.#unusedMs = inUse ? 0 : this.#unusedMs + 1_000
+    const awake = this.#unusedMs < (settings.sleepAfterMs ?? 0) ? 1 : 0
+    const kept = Math.min(this.#wanted, Math.max(awake, this.#peaks.highest()))
     const { min, max } = settings
     this.#wanted = Math.min(max, Math.max(min, inUse, rise, kept))
 
@@ -230,7 +235,7 @@ export class ScalingRule {
 
   #reason(
     need: number,
-    { min, max, downAfterMs }: RuleSettings,
+    { min, max, downAfterMs, sleepAfterMs = 0 }: RuleSettings,
     held: 'deploy' | 'failing' | undefined,
     troubles: readonly DemandTrouble[],
   ): DemandReason {
@@ -242,6 +247,8 @@ export class ScalingRule {
     if (this.#wanted <= Math.ceil(need)) return { code: 'traffic' }
     if (this.#wanted === min) return { code: 'min' }
     if (this.#wanted <= Math.ceil(need * FALL_MARGIN)) return { code: 'traffic' }
+    if (this.#wanted === 1 && sleepAfterMs > Math.max(downAfterMs, this.#unusedMs))
+      return { code: 'earlier-peak', agoMs: this.#unusedMs, fallsInMs: sleepAfterMs - this.#unusedMs }
     const agoMs = this.#peaks.ageMsOf(this.#wanted)
     return { code: 'earlier-peak', agoMs, fallsInMs: Math.max(0, downAfterMs - agoMs) }
   }

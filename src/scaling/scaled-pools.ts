@@ -6,7 +6,7 @@ import type { Warning } from '../messages/index.ts'
 import type { Share } from '../placement/index.ts'
 import type { SerfMember } from '../serf/index.ts'
 
-export type ScaledSettings = Pick<PoolSettings, 'scale' | 'max_connections' | 'mode'>
+export type ScaledSettings = Pick<PoolSettings, 'scale' | 'max_connections' | 'mode' | 'sticky'>
 
 export interface ScaledPool {
   readonly name: string

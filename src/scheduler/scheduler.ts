@@ -22,6 +22,7 @@ import { validated } from '../codec/index.ts'
 import type { Journal } from '../journal/index.ts'
 import { toSentence } from '../messages/index.ts'
 import {
+  type Cause,
   type Effect,
   emptyShare,
   type Peer,
@@ -32,7 +33,7 @@ import {
 } from '../placement/index.ts'
 import { isPoolName } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
-import type { Supervisor } from '../supervisor/index.ts'
+import type { Supervisor, Urgency } from '../supervisor/index.ts'
 import { type SavedState, StateFile } from './drivers/state-file.ts'
 import { InTraffic } from './in-traffic.ts'
 import { KnownDrains } from './known-drains.ts'
@@ -344,10 +345,7 @@ export class Scheduler {
     const { service, cause } = effect
     const replica = effect.kind === 'start' ? supervisor.addReplica(service) : effect.replica
     if (replica === undefined) return false
-    if (effect.kind === 'stop')
-      supervisor.removeReplica(replica, {
-        isUrgent: cause.code === 'starts-fail' || cause.code === 'host-outdated',
-      })
+    if (effect.kind === 'stop') supervisor.removeReplica(replica, urgencyOf(cause))
     const why = {
       code: effect.kind === 'start' ? 'replica-starts' : 'replica-stops',
       replica,
@@ -400,9 +398,10 @@ export class Scheduler {
     return own !== undefined && isHandingOver(own, stayingShares(this.#peers, service))
   }
 
-  /** A draining replica still takes room. This shortens its drain if a missing replica has no other place. */
+  /** A draining replica still takes room. This shortens its drain if a missing replica has no other place. A worker still ends its job. */
   #makeRoomIfNeeded(): void {
     for (const [service, own] of this.#shares) {
+      if (own.pool === undefined) continue
       const shares = [own, ...stayingShares(this.#peers, service)]
       const isShort = sumOf(shares, 'serving') + sumOf(shares, 'starting') < own.number
       if (isShort && !own.isEmptied && sumOf(shares, 'room') === 0) this.#deps.supervisor.hurry(service)
@@ -468,6 +467,11 @@ export class Scheduler {
         ),
       )
   }
+}
+
+function urgencyOf({ code }: Cause): Urgency {
+  if (code === 'too-many' || code === 'not-needed') return 'unasked'
+  return code === 'host-emptied' ? 'patient' : 'urgent'
 }
 
 function templatesOf(supervisor: Supervisor): Template[] {

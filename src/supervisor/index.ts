@@ -9,8 +9,9 @@
 export type { LogPage, LogQuery } from '../logs/index.ts'
 export { checkReadiness } from './drivers/readiness.ts'
 export type { ReleaseRun } from './drivers/release-run.ts'
-export { type Drainer, PATIENT_DRAIN_MS, type ServiceStatus } from './drivers/service.ts'
+export type { Drainer, ServiceStatus } from './drivers/service.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
+export { patientStopOf, type Urgency } from './patience.ts'
 export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
 export {
   endpointOf,

@@ -18,6 +18,8 @@ type Cause =
       readonly background?: readonly number[]
     }
   | { readonly code: 'killed'; readonly signal: string }
+  /** The service got SIGKILL, because it still ran `timeoutMs` after its stop signal. */
+  | { readonly code: 'stop-timeout'; readonly timeoutMs: number }
   /** The kernel killed a container that needed more than `mem_limit`. */
   | { readonly code: 'out-of-memory' }
   /** `words` is the error message. */

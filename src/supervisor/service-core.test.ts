@@ -73,7 +73,7 @@ test('a service is first drained, then gets its stop signal, and then all its pr
   expect(core.tick(3899)).toEqual([])
   expect(core.tick(3900)).toEqual([{ kind: 'signal', signal: 'SIGKILL', to: 'all' }])
   core.exited({ code: 'killed', signal: 'SIGKILL' }, 3901)
-  expect([core.state, core.reason]).toEqual(['stopped', { code: 'killed', signal: 'SIGKILL' }])
+  expect([core.state, core.reason]).toEqual(['stopped', { code: 'stop-timeout', timeoutMs: 3000 }])
 })
 
 test('a service is stopped in time, also if its drain never ends', () => {

@@ -66,6 +66,8 @@ export class ServiceCore {
   #stopSignal: NodeJS.Signals = 'SIGTERM'
   #stopTo: 'main' | 'all' = 'main'
   #stopTimeoutMs = 0
+  /** Set when the time for a stop is over. A kill that an operator has forced does not count. */
+  #overdue: ServiceReason | undefined
   #probePauseMs = PROBE_PAUSE_MS_MIN
   #probeAtMs: number | undefined
   /** Time of the first probe that had the current problem. */
@@ -167,7 +169,7 @@ export class ServiceCore {
     this.#isRunning = false
     this.#isDraining = false
     this.#missedReadyDeadline = false
-    if (wasAskedToStop) return this.#enter('stopped', reason)
+    if (wasAskedToStop) return this.#enter('stopped', this.#overdue ?? reason)
     if (isFinal(this.#spec.restart, cause) || this.#mayBeDone(cause)) return this.ended(cause, output)
     const delayMs = this.#policy.restartDelayMs(nowMs - this.#startedAtMs)
     this.#failure = describeFailure(cause, output)
@@ -215,12 +217,16 @@ export class ServiceCore {
     return [{ kind: 'drain' }, ...report]
   }
 
-  #shortenStop(nowMs: number, timeoutMs: number): ServiceEffect[] {
+  /** Gives a service that is stopping at most `timeoutMs` from now on, or from the end of its drain. */
+  limitStop(nowMs: number, timeoutMs: number): void {
     this.#stopTimeoutMs = Math.min(this.#stopTimeoutMs, timeoutMs)
-    if (this.#isDraining) return this.#signal(nowMs)
-    if (this.#killAtMs === undefined) return [] // not started yet, or already killed
-    this.#killAtMs = Math.min(this.#killAtMs, nowMs + timeoutMs)
-    return []
+    if (this.#killAtMs === undefined) return // not started yet, or already killed
+    this.#killAtMs = Math.min(this.#killAtMs, (this.#signalAtMs ?? nowMs) + timeoutMs)
+  }
+
+  #shortenStop(nowMs: number, timeoutMs: number): ServiceEffect[] {
+    this.limitStop(nowMs, timeoutMs)
+    return this.drained(nowMs)
   }
 
   /** The drain has ended, successfully or not. */
@@ -233,6 +239,8 @@ export class ServiceCore {
     if (isDue(this.#signalAtMs, nowMs)) return this.#signal(nowMs)
     if (isDue(this.#killAtMs, nowMs)) {
       this.#killAtMs = undefined
+      if (this.#stopTimeoutMs > 0)
+        this.#overdue = { code: 'stop-timeout', timeoutMs: this.#stopTimeoutMs }
       return [{ kind: 'signal', signal: 'SIGKILL', to: 'all' }]
     }
     if (isDue(this.#restartAtMs, nowMs)) {
@@ -307,6 +315,7 @@ export class ServiceCore {
   #enter(state: ServiceState, reason: ServiceReason | undefined): ServiceEffect[] {
     this.#state = state
     this.#reason = reason
+    this.#overdue = undefined
     this.#probeAtMs = undefined
     this.#readyByMs = undefined
     this.#signalAtMs = undefined

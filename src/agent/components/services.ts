@@ -8,6 +8,7 @@ import type { SharedAddresses } from '../../vip/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { HostMeter } from '../services/host-meter.ts'
+import { KilledStops } from '../services/killed-stops.ts'
 import { logsOf } from '../services/logs.ts'
 import { HostServices, replaceOutdated } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
@@ -31,6 +32,8 @@ export function manageServices(
 ): HostServices {
   const { config, clock, supervisor, components } = node
   const services = new HostServices({ ...node, scheduler, overrides })
+  const killedStops = new KilledStops(node)
+  node.scope.defer(killedStops.follow())
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
@@ -51,7 +54,7 @@ export function manageServices(
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
     },
-    warnings: () => services.warnings(),
+    warnings: () => [...services.warnings(), ...killedStops.warnings()],
   })
   return services
 }

@@ -343,6 +343,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['scale-conflict', hasWarning('scale-conflict')],
   ['checks-overloaded', hasWarning('checks-overloaded')],
   ['cannot-hold', hasWarning('cannot-hold')],
+  ['stop-killed', hasWarning('stop-killed')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
   ['warning', hasWarning('change-waits', 'turn-waits', 'serf-silent', 'containers-unseen')],
   ['warning', hasWarning('scale-command-failed', 'scale-servers-missing')],

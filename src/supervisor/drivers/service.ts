@@ -11,6 +11,7 @@ import { isFinal, mayEnd } from '../ends.ts'
 import { LaunchError } from '../errors.ts'
 import { type Failure, linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
+import { patientStopOf, type Urgency } from '../patience.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
@@ -42,8 +43,10 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
-  /** Set for a surplus replica whose stop is not urgent. Until the abort, its drain may take `PATIENT_DRAIN_MS`. */
+  /** Set for a surplus replica whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
   readonly patience?: AbortSignal | undefined
+  /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
+  readonly isUnasked?: boolean
   /** True if an earlier agent started this instance. */
   readonly adopted: boolean
   /** True if this instance has been ready, perhaps under an earlier agent. */
@@ -82,8 +85,6 @@ interface ServiceDeps extends Deps {
   readonly onOutput: (line: string) => void
 }
 
-/** The longest drain of a replica whose stop is not urgent. A silent WebSocket lasts as long. */
-export const PATIENT_DRAIN_MS = 3_600_000
 /** If `finish` ends with this status, the service is not restarted. The number is S6's. */
 const GIVE_UP_STATUS = 125
 const PORT_WAIT_MS = 1_000
@@ -124,6 +125,7 @@ export class Service implements ManagedService {
   /** Defined while the service waits for its turn to stop. An abort ends the wait. */
   #turn: AbortController | undefined
   #patience: AbortController | undefined
+  #isUnasked = false
   #probeAbort = new AbortController()
   #listening:
     | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
@@ -178,6 +180,7 @@ export class Service implements ManagedService {
       failures,
       isSurplus,
       patience: this.#patience?.signal,
+      isUnasked: this.#isUnasked,
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
       difference: this.#difference,
@@ -214,15 +217,22 @@ export class Service implements ManagedService {
   }
 
   /** The ring has enough other replicas, so this one waits for no turn. */
-  markSurplus({ isUrgent }: { readonly isUrgent: boolean }): void {
-    if (!isUrgent && !this.mustRestart && !this.isSurplus) this.#patience = new AbortController()
+  markSurplus(urgency: Urgency): void {
+    if (urgency !== 'urgent' && !this.mustRestart && !this.isSurplus) {
+      this.#patience = new AbortController()
+      this.#isUnasked = urgency === 'unasked'
+    }
     this.isSurplus = true
     this.#turn?.abort()
   }
 
-  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. */
+  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
   hurry(): void {
     this.#patience?.abort()
+    if (!this.#isUnasked) return
+    this.#isUnasked = false
+    this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)
+    this.#schedule()
   }
 
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
@@ -256,8 +266,7 @@ export class Service implements ManagedService {
     this.#startAbort.abort()
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
-    const { stop } = this.spec
-    const settings = this.#patience ? { ...stop, drain: Math.max(stop.drain, PATIENT_DRAIN_MS) } : stop
+    const settings = this.#patience ? patientStopOf(this.spec, this.#isUnasked) : this.spec.stop
     const options = { drain: drainer !== undefined, timeoutMs, settings }
     this.#apply(this.#core.stop(this.#nowMs(), options))
   }

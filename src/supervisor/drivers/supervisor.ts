@@ -12,6 +12,7 @@ import {
 } from '../../base/index.ts'
 import { DockerClient, pullImage } from '../../docker/index.ts'
 import { AlreadySupervisedError, StateDirError } from '../errors.ts'
+import type { Urgency } from '../patience.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import {
   type Owner,
@@ -247,18 +248,15 @@ export class Supervisor implements AsyncDisposable {
     return name
   }
 
-  /**
-   * Drains and stops a replica, without a wait for other services of this host.
-   * @param options.isUrgent false: open requests may take longer than `stop.drain`
-   */
-  removeReplica(name: string, options = { isUrgent: true }): void {
+  /** Drains and stops a replica, without a wait for other services of this host. */
+  removeReplica(name: string, urgency: Urgency = 'urgent'): void {
     this.#replicas.delete(name)
     this.#updateWanted('configuration')
-    for (const service of this.#named(name)) service.markSurplus(options)
+    for (const service of this.#named(name)) service.markSurplus(urgency)
     this.#schedule()
   }
 
-  /** Limits the drains of a service's surplus replicas to `stop.drain`. */
+  /** Limits a service's surplus replicas to `stop.drain` and `stop.timeout`. */
   hurry(service: string): void {
     for (const replica of this.#services.values())
       if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()

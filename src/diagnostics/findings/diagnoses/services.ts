@@ -125,6 +125,7 @@ export const SERVICE_DIAGNOSES = {
     sentence: about =>
       say`${theService(about)} is being drained and stopped${ifKnown` (${about.service?.reason})`}${ifKnown`, ${count(about.server?.traffic?.sessions, 'session')} left`}`,
   },
+  'stop-killed': { severity: 'wished', isNotice: true, sentence: warningSentence },
   'stop-waits': { severity: 'wrong', sentence: warningSentence },
   stopped: {
     severity: 'wrong',
