@@ -13,6 +13,7 @@ export type { Drainer, ServiceStatus } from './drivers/service.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
 export { patientStopOf, type Urgency } from './patience.ts'
 export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
+export { isBroken, type ReplaceCause } from './replacement.ts'
 export {
   endpointOf,
   hasFixedPort,

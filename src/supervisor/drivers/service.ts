@@ -13,6 +13,7 @@ import { type Failure, linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
 import { patientStopOf, type Urgency } from '../patience.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
+import { isBroken, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import {
@@ -53,6 +54,10 @@ export interface ServiceStatus {
   readonly wasReady?: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
   readonly difference: Difference | undefined
+  /** Set while this instance is replaced because it is not well. */
+  readonly replaceCause?: ReplaceCause | undefined
+  /** Why the previous instance was replaced, if it was not well. */
+  readonly replaced?: ReplaceCause | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
   /** Undefined if the service is not announced to balancers. */
@@ -104,6 +109,8 @@ export class Service implements ManagedService {
   spec: ServiceSpec
   hasNewConfig: boolean
   mustRestart = false
+  replaceCause: ReplaceCause | undefined
+  replaced: ReplaceCause | undefined
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false
@@ -184,6 +191,8 @@ export class Service implements ManagedService {
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
       difference: this.#difference,
+      replaceCause: this.replaceCause,
+      replaced: this.replaced,
       spec,
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
@@ -212,7 +221,15 @@ export class Service implements ManagedService {
     this.#turn?.abort()
     this.hurry()
     this.mustRestart = true
-    this.#runtime.saveRecord(this)
+    this.#saveRecord()
+    this.#deps.onChange(this.status)
+  }
+
+  /** Makes the supervisor replace the instance, because it is not well. */
+  replace(cause: ReplaceCause): void {
+    if (isBroken(cause)) this.#turn?.abort()
+    this.replaceCause = cause
+    this.#saveRecord()
     this.#deps.onChange(this.status)
   }
 
@@ -238,7 +255,8 @@ export class Service implements ManagedService {
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
   async waitForTurn(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#turn?.abort()
-    if (!this.wasReady || this.state !== 'ready' || this.isSurplus) return
+    if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
+      return
     const turn = new AbortController()
     this.#turn = turn
     const signals = limit === undefined ? [turn.signal] : [turn.signal, limit]
@@ -266,9 +284,11 @@ export class Service implements ManagedService {
     this.#startAbort.abort()
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
-    const settings = this.#patience ? patientStopOf(this.spec, this.#isUnasked) : this.spec.stop
+    const cause = this.replaceCause
+    const usual = this.#patience ? patientStopOf(this.spec, this.#isUnasked) : this.spec.stop
+    const settings = isBroken(cause) ? { ...this.spec.stop, drain: cause.drainMs } : usual
     const options = { drain: drainer !== undefined, timeoutMs, settings }
-    this.#apply(this.#core.stop(this.#nowMs(), options))
+    this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
 
   /** Ends the supervision, but not the process. `remove` also deletes the service's files. */
@@ -406,6 +426,7 @@ export class Service implements ManagedService {
   #onEnd(reason: ServiceReason): void {
     this.#instance = undefined
     this.wasReady = false
+    this.replaced = undefined
     this.#probeAbort.abort()
     this.#probeAbort = new AbortController()
     this.#drainAbort.abort()
@@ -507,8 +528,14 @@ export class Service implements ManagedService {
     if (state === 'ready') this.wasReady = true
     if (state !== this.#lastState) this.#onNewState(state)
     this.#noteEnd()
-    this.#runtime.saveRecord(this)
+    this.#saveRecord()
     this.#deps.onChange(this.status)
+  }
+
+  /** The next agent completes a replacement like a restart. */
+  #saveRecord(): void {
+    const mustRestart = this.mustRestart || this.replaceCause !== undefined
+    this.#runtime.saveRecord({ wasReady: this.wasReady, mustRestart })
   }
 
   #onNewState(state: ServiceState): void {
