@@ -22,6 +22,7 @@ import { enclosed } from './enclosure.ts'
 import { healTable } from './heal.ts'
 import { hundredTable } from './hundred.ts'
 import { busyTable, idleTable, packagedNode } from './idle.ts'
+import { overloadTable } from './overload.ts'
 import { packetsTable } from './packets.ts'
 import { pageTable } from './page.ts'
 import { journalTable } from './journal.ts'
@@ -37,7 +38,7 @@ import { updatesTable } from './updates.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
 /** Some minutes more than it takes on two processors. */
-const DEADLINE_S = 2_700
+const DEADLINE_S = 3_000
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
   join: { what: 'join, leave and crash: until the traffic follows', table: actsTable },
@@ -45,6 +46,10 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   heal: { what: 'a power cut: until N replicas are in traffic, beside Docker Swarm', table: healTable },
   step: { what: 'a step in the traffic: until new replicas start', table: stepTable },
   wake: { what: 'a first request at min: 0', table: wakeTable },
+  overload: {
+    what: 'a surge and a hung replica, beside HAProxy by hand, Traefik and Caddy',
+    table: overloadTable,
+  },
   address: {
     what: 'a shared address: gaps and planned moves, beside static keepalived',
     table: addressTable,
@@ -85,7 +90,7 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
 const HELP = `npm run bench [-- [--only TABLE,…] [--each]]
 
 Measures Muster beside a hand-made chain of Serf, handlers and HAProxy, and beside Serf.
-Everything takes about 30 minutes; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
+Everything takes about 35 minutes; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
 
   --only TABLE,…   only these tables:
 ${Object.entries(TABLES)
