@@ -318,6 +318,8 @@ export type Warning =
   | { readonly code: 'no-ring-key'; readonly address: string }
   /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
+  /** In the last day, a stop of the service has ended with SIGKILL. */
+  | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
   /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
   | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
   /** `muster restart --everywhere` found that the service's version answers with errors. */
@@ -376,13 +378,8 @@ export type Warning =
       readonly first: string | undefined
       readonly services: readonly string[]
     }
-  /** With `min: 0`, requests cannot wait long enough for a start. `startMs` is undefined if they cannot wait at all. */
-  | {
-      readonly code: 'hold-too-short'
-      readonly pool: string
-      readonly holdMs: number
-      readonly startMs: number | undefined
-    }
+  /** A pool has `min: 0`, but its requests cannot wait for a start. */
+  | { readonly code: 'cannot-hold'; readonly pool: string }
   /** Replicas have had more requests than workers, and have failed their health checks meanwhile. */
   | { readonly code: 'checks-overloaded'; readonly pool: string; readonly concurrency: number }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */

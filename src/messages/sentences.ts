@@ -110,6 +110,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   exited: ({ status, orSignal, background, line, hasCrlf }) =>
     ifKnown`exit status ${status}, and process ${background} was left in the background and killed: the command must run in the foreground` ||
     say`${ifKnown`exit status ${status}` || 'ended, exit status unknown'}${ifKnown`, or ${orSignal}` || ifKnown` (${SIGNAL_STATUSES[say`${status}`]})`}${ifKnown`: ${quoteLine(line)}`}${hasCrlf === true ? CRLF : ''}`,
+  'stop-timeout': ({ timeoutMs }) =>
+    say`killed by SIGKILL, because it still ran ${age(timeoutMs)} after its stop signal`,
   killed: ({ signal, line }) =>
     say`killed by ${signal}${signal === 'SIGPIPE' ? IGNORE_PIPE : ''}${ifKnown`: ${quoteLine(line)}`}`,
   'out-of-memory': ({ line }) =>
@@ -188,6 +190,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     'cluster.balancer_key has changed, but this agent still uses the old key. To restart the agent: muster handover',
   'rpc-open': ({ address }) =>
     say`whoever reaches ${address}, so each user of this host, can read the ring key and change the ring by Serf's RPC. Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it`,
+  'stop-killed': ({ service, timeoutMs }) =>
+    say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost. If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
   'stop-waits': ({ service, silent }) =>
     say`${service} is being stopped and waits for an answer from ${silent}`,
   'turn-waits': ({ service, member }) =>
@@ -306,10 +310,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
       : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
   'checks-overloaded': ({ pool, concurrency }) =>
     say`replicas of pool ${pool} have failed their health checks while they were full, so the others got even more. A check may wait behind the requests. Write balancer.pools.${pool}.max_connections: ${concurrency}, so that requests wait in the balancer`,
-  'hold-too-short': ({ pool, holdMs, startMs }) =>
-    startMs === undefined
-      ? say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`
-      : say`the first replica of pool ${pool} took about ${age(startMs)} to start, but requests wait only ${age(holdMs)}, so some have failed. Raise balancer.pools.${pool}.hold.time, or write min: 1`,
+  'cannot-hold': ({ pool }) =>
+    say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
   'cut-off': ({ isLinkDown }) =>
     say`this balancer is cut off from the network: ${isLinkDown ? 'its interface is down, or has no cable' : 'no server and no other balancer answers it'}. Check the cable and the switch`,
   'clock-differs': ({ ahead, behind, differenceMs }) =>

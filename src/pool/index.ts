@@ -36,6 +36,7 @@ export {
   SERVER_NAME,
   serverKey,
   type Source,
+  STICKY_SESSION_MS,
   toTemplateServer,
   type WantedServer,
 } from './server.ts'
