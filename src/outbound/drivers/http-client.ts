@@ -13,6 +13,7 @@ const ITEMS_MAX = 50_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
 /** A shorter one could be any word of an answer. */
 const SECRET_LENGTH_MIN = 6
+const HIDDEN = '***'
 /** The reader of a watch pauses between two lists. With Node's 16 kB, it would get one large event for each pause. */
 const READ_AHEAD_BYTES = 4 * 2 ** 20
 const ANSWER_MS_MAX = 10_000
@@ -50,16 +51,28 @@ export interface HttpAnswer<T> {
 /** The server has answered with a status of 300 or more. Redirects are not followed, because of the token. */
 export class StatusError extends Error {
   readonly status: number
-  /** The first bytes of the body. */
-  readonly body: string
   readonly headers: IncomingHttpHeaders
+  /** The first bytes of the body. They can repeat a secret, so they are private. */
+  readonly #body: string
+  readonly #secrets: readonly string[]
 
-  constructor(endpoint: string, status: number, body: string, headers: IncomingHttpHeaders) {
-    const words = quoteLine(messageIn(body))
+  constructor(endpoint: string, answer: IncomingMessage, body: string, secrets: readonly string[]) {
+    const status = answer.statusCode ?? 0
+    const words = quoteLine(messageIn(withoutSecrets(body, secrets)))
     super(`${endpoint} answers ${status}${words === undefined ? '' : `: ${words}`}`)
     this.status = status
-    this.body = body
-    this.headers = headers
+    this.headers = answer.headers
+    this.#body = body
+    this.#secrets = secrets
+  }
+
+  /**
+   * Searches the body as the server has sent it, because a short token can also be a part of a name.
+   * @returns the first group of the pattern, or else the match. `***` if that is a secret
+   */
+  find(pattern: RegExp): string | undefined {
+    const [match, found = match] = pattern.exec(this.#body) ?? []
+    return found !== undefined && this.#secrets.includes(found) ? HIDDEN : found
   }
 }
 
@@ -86,7 +99,7 @@ export class HttpClient {
       const { answerBytesMax = ANSWER_BYTES_MAX, hidesSecrets = false } = request
       const read = await readUpTo(answer, answerBytesMax)
       if (!read.isWhole) throw tooLong(endpoint, answerBytesMax)
-      const text = hidesSecrets ? withoutSecrets(read.text, connection) : read.text
+      const text = hidesSecrets ? withoutSecrets(read.text, secretsOf(connection)) : read.text
       return {
         value: parse(text, schema, endpoint),
         text,
@@ -198,7 +211,7 @@ export class HttpClient {
       const { statusCode = 0 } = answer
       if (statusCode >= 300) {
         const { text } = await readUpTo(answer, ERROR_BYTES_MAX)
-        throw new StatusError(endpoint, statusCode, withoutSecrets(text, connection), answer.headers)
+        throw new StatusError(endpoint, answer, text, secretsOf(connection))
       }
       return { answer, endpoint, connection, failed, [Symbol.dispose]: close }
     } catch (failure) {
@@ -290,7 +303,11 @@ function messageIn(body: string): string {
 }
 
 /** Some servers repeat a wrong token or password in their answer, and `muster status` shows that answer to others. */
-function withoutSecrets(text: string, { headers }: Connection): string {
+function withoutSecrets(text: string, secrets: readonly string[]): string {
+  return secrets.reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
+}
+
+function secretsOf({ headers }: Connection): string[] {
   const secrets = Object.values(headers).flatMap(value => {
     const [, scheme, secret = value] = /^(Basic|Bearer|ApiKey) (.*)/.exec(value) ?? []
     if (scheme === undefined || scheme === 'Bearer') return [secret]
@@ -301,7 +318,5 @@ function withoutSecrets(text: string, { headers }: Connection): string {
         .replace(/^[^:]*:/, ''),
     ]
   })
-  return secrets
-    .filter(secret => secret.length >= SECRET_LENGTH_MIN)
-    .reduce((rest, secret) => rest.replaceAll(secret, '***'), text)
+  return secrets.filter(secret => secret.length >= SECRET_LENGTH_MIN)
 }

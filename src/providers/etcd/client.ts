@@ -117,7 +117,7 @@ export class EtcdClient {
       return (await this.#http.ask(request, schema)).value
     } catch (failure) {
       const isRefused =
-        failure instanceof StatusError && (failure.status < 500 || /\bauth/.test(failure.body))
+        failure instanceof StatusError && (failure.status < 500 || failure.find(/\bauth/) !== undefined)
       if (isRefused) this.#headers = undefined
       if (isRefused && !isNewLogin) return await this.#call(path, body, schema, signal)
       throw this.#explained(failure)
@@ -134,8 +134,7 @@ export class EtcdClient {
       return { authorization: value.token }
     } catch (failure) {
       // As with etcdctl, clients can get their passwords before `auth enable`.
-      if (failure instanceof StatusError && failure.body.includes('authentication is not enabled'))
-        return {}
+      if (failure instanceof StatusError && failure.find(/authentication is not enabled/)) return {}
       throw failure
     }
   }
@@ -156,13 +155,14 @@ export class EtcdClient {
       : new Error(`${failure.message} (${advice})`, { cause: failure })
   }
 
-  #adviceFor({ status, body }: StatusError): string | undefined {
-    if (body.includes('CommonName'))
+  #adviceFor(failure: StatusError): string | undefined {
+    const { status } = failure
+    if (failure.find(/CommonName/))
       return 'use a client certificate without a CN, and providers.etcd.user'
-    if (/user name is empty|authentication failed/.test(body))
+    if (failure.find(/user name is empty|authentication failed/))
       return 'see providers.etcd.user and password_file'
     if (status === 403) return `the user needs the right ${this.#right}`
-    if (status === 404 && !body.includes('etcdserver'))
+    if (status === 404 && !failure.find(/etcdserver/))
       return 'Muster needs etcd 3.4 or newer, with enable-grpc-gateway'
     return undefined
   }

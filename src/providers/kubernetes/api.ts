@@ -41,7 +41,7 @@ export class KubernetesApi {
       return (await this.#client.ask({ path, signal }, schema)).value
     } catch (failure) {
       // The 404 of another web server must not count as an answer.
-      if (failure instanceof StatusError && /"reason": ?"NotFound"/.test(failure.body)) return undefined
+      if (failure instanceof StatusError && failure.find(/"reason": ?"NotFound"/)) return undefined
       throw await this.#explained(failure, `get ${resource}`)
     }
   }
@@ -102,7 +102,7 @@ export class KubernetesApi {
         cause,
       })
     // A 403 can also come from an admission rule or a quota. Its own words then say more.
-    const [, user] = /User \\"([\w:@.-]{1,253})\\" cannot /.exec(cause.body) ?? []
+    const user = cause.find(/User \\"([\w:@.-]{1,253})\\" cannot /)
     if (cause.status !== 403 || user === undefined) return cause
     return new Error(`${user} needs the right to ${right} in namespace ${await this.namespace()}`, {
       cause,

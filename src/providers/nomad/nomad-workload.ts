@@ -121,8 +121,7 @@ export class NomadWorkload implements Workload {
     if (Count !== group.Count)
       await this.#api.ask(request, z.unknown(), 'scale-job').catch((failure: unknown) => {
         // The next `observe` names that deployment.
-        if (!(failure instanceof StatusError && failure.body.includes('active deployment')))
-          throw failure
+        if (!(failure instanceof StatusError && failure.find(/active deployment/))) throw failure
       })
     if (Count !== replicas)
       throw new Error(

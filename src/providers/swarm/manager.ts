@@ -143,13 +143,14 @@ export function hasStatus(failure: unknown, status: number): boolean {
   return failure instanceof StatusError && failure.status === status
 }
 
-function helpFor({ status, body }: StatusError, { method = 'GET', path }: HttpRequest) {
+function helpFor(failure: StatusError, { method = 'GET', path }: HttpRequest) {
+  const { status } = failure
   if (status === 401 || status === 403)
     return `Muster needs the right to ${method} /${/services|tasks|nodes/.exec(path)?.[0]}`
-  if (status === 503 && body.includes('not a swarm manager'))
+  if (status === 503 && failure.find(/not a swarm manager/))
     return 'set providers.swarm.address to the managers'
-  if (status === 400 && body.includes('client version')) return 'unset DOCKER_API_VERSION'
-  if (status === 400 && body.includes('HTTPS server'))
+  if (status === 400 && failure.find(/client version/)) return 'unset DOCKER_API_VERSION'
+  if (status === 400 && failure.find(/HTTPS server/))
     return 'set DOCKER_TLS_VERIFY, or providers.swarm.ca_file'
   return undefined
 }

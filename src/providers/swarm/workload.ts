@@ -29,7 +29,8 @@ export function serviceWorkload(manager: Manager, name: string): Workload {
         try {
           return await manager.update(service, specWith(replicas, text), signal)
         } catch (failure) {
-          const isOutdated = failure instanceof StatusError && failure.body.includes('out of sequence')
+          const isOutdated =
+            failure instanceof StatusError && failure.find(/out of sequence/) !== undefined
           if (!isOutdated || tries === TRIES_MAX) throw failure
         }
       }

@@ -128,7 +128,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
       if (!(failure instanceof StatusError) || [401, 429, 502, 503, 504].includes(failure.status))
         throw failure
       // Another host was faster, or a template of the operator has the same priority.
-      if (failure.status === 400 && /already exists|same priority/.test(failure.body)) return
+      if (failure.status === 400 && failure.find(/already exists|same priority/)) return
       this.#warnOnce(
         'the index template cannot be checked or installed; lines are sent all the same. If it is missing, install it as docs/logs.md says',
         failure.message,
