@@ -50,7 +50,8 @@ const HEAD = `# Configuration
 Muster reads one YAML file: the one that \`-f\` names, else the one in \`MUSTER_CONFIG_FILE\`, else \`/etc/muster/muster.yaml\`. \`-f\` and
 \`-config-dir\` can be repeated. Files that end in \`.json\` are read as Serf's.
 
-- Flags beat the environment, which beats files, which beat defaults. \`join\`, \`retry_join\` and \`event_handlers\` add up. Maps merge by key.
+- Flags beat the environment, which beats files, which beat defaults. Maps merge by key. \`join\`, \`retry_join\`, \`event_handlers\`, and a frontend's \`routes\`,
+  \`tls.hosts\` and \`tls.certificates\` add up, in the order of the files. If a file replaces another list of an earlier one, the agent's log names both.
 - Durations are written \`300ms\`, \`30s\` or \`1h10m\`. Paths in a file are relative to that file.
 - Commands, the log and the journal show \`***\` instead of secrets: keys, passwords, and all variables in \`env\`. \`muster plan\` shows
   \`***new***\` for one that changes.

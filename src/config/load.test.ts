@@ -125,6 +125,26 @@ test('join lists and event handlers of all sources are joined, and tags are merg
   expect(config.event_handlers).toEqual(['one.sh', 'user:deploy=two.sh'])
 })
 
+test('the routes of two files add up, an error names its own file, and a replaced list is named', () => {
+  const site = (name: string, pool: string, port: number) => `balancer:
+  pools: { ${name}: {} }
+  frontends:
+    http:
+      bind: [":${port}"]
+      routes: [{ host: ${name}.example.org, pool: ${pool} }]
+`
+  const files = ['a.yaml', 'b.yaml'].map(path => ({ kind: 'file', path }) as const)
+  const loadWith = (second: string) =>
+    loadConfig({ files }, worldWith({ 'a.yaml': site('shop', 'shop', 80), 'b.yaml': second }))
+  const { balancer, warnings } = loadWith(site('blog', 'blog', 80))
+  expect(balancer?.frontends['http']?.routes.map(({ pool }) => pool)).toEqual(['shop', 'blog'])
+  expect(warnings).toEqual([])
+  expect(messageFor(() => loadWith(site('blog', 'blgo', 80)))).toMatch(/^b.yaml:6:48: .*blgo/)
+  expect(loadWith(site('blog', 'blog', 81)).warnings.join()).toMatch(
+    /^b.yaml:5:7: balancer.frontends.http.bind replaces the list in a.yaml:5:7/,
+  )
+})
+
 test('an error in a flag or variable names the flag or variable', () => {
   expect(messageFor(() => loadConfig({ flags: { bind: ['x y'] } }, worldWith({})))).toMatch(
     /^-bind: cluster.bind: "x y" is not an address/,

@@ -10,7 +10,7 @@ import { FileSchema } from './schema.ts'
 import { resolvePath, resolvePaths } from './schema-walk.ts'
 import { isRecord, setAt, type Setting, SETTINGS, valueFromText, variableOf } from './settings.ts'
 import { servicesDirSource } from './services-dir.ts'
-import { mergeSources, serfSource, yamlSource } from './source.ts'
+import { mergeSources, replacedLists, serfSource, yamlSource } from './source.ts'
 import { EMPTY_SOURCE, type Source } from './text-file.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
@@ -73,12 +73,13 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
     // A Serf agent has no such port, and flags without a file are the way of a Serf agent.
     ...(isLikeSerf && { api: { peer_port: false } }),
   }
+  const fileSources = files.map(path => {
+    const read = () => (texts[path] = textOf(path))
+    return fileSource(path, read, input, world, problems)
+  })
   const given = [
     withAbsolutePaths({ ...EMPTY_SOURCE, value: defaults }, workingDirectory),
-    ...files.map(path => {
-      const read = () => (texts[path] = textOf(path))
-      return fileSource(path, read, input, world, problems)
-    }),
+    ...fileSources,
     withAbsolutePaths(environmentSource(env), workingDirectory),
     commandSource(command, env),
     withAbsolutePaths(flagSource(input.flags ?? {}), workingDirectory),
@@ -92,7 +93,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   assertNoProblems(problems)
   const { value: settings, problems: conflicts } = checkAgainst(FileSchema, all)
   assertNoProblems(conflicts)
-  const warnings = [...all.warnings]
+  const warnings = [...all.warnings, ...replacedLists(fileSources)]
   const report: ProblemReporter = {
     problem(path, message) {
       problems.push({ path, message: `${path}: ${message}`, ...all.place(path.split('.')) })

@@ -1,7 +1,8 @@
+import { isDeepStrictEqual } from 'node:util'
 import { hintFor } from '../base/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
-import { parseText, type Source } from './text-file.ts'
+import { parseText, type Path, type Source } from './text-file.ts'
 
 /** Reads a `muster.yaml`. Never throws: errors are in `problems`. */
 export function yamlSource(name: string, text: string): Source {
@@ -48,14 +49,17 @@ export function serfSource(name: string, text: string): Source {
   return { value: settings, place, problems, warnings }
 }
 
-/** Settings whose lists are joined from all sources, as in Serf. Other lists are replaced. */
-const JOINED_LISTS: readonly string[] = ['cluster.join', 'cluster.retry_join', 'event_handlers']
+/** Lists that are joined from all sources: those that Serf joins, and those of a file for each site. Other lists are replaced. */
+const JOINED_LIST =
+  /^(cluster\.(retry_)?join|event_handlers|balancer\.frontends\.[^.]+\.(routes|tls\.(hosts|certificates)))$/
 
 /** A later source wins. Maps are merged by key. */
 export function mergeSources(sources: readonly Source[]): Source {
   return {
     value: sources.reduce<unknown>((merged, { value }) => mergeValues(merged, value, ''), {}),
     place: (path, wrongKey) => {
+      const item = itemOfJoinedList(sources, path)
+      if (item !== undefined) return item.source.place(item.path, wrongKey)
       // Find the last source that has this path. If no source has it, try the parent's path.
       let searched = wrongKey === undefined ? path : [...path, wrongKey]
       for (; searched.length > 0; searched = searched.slice(0, -1))
@@ -70,8 +74,46 @@ export function mergeSources(sources: readonly Source[]): Source {
   }
 }
 
+/** Returns a warning for each list that loses items, because a later file replaces it. */
+export function replacedLists(files: readonly Source[]): string[] {
+  return files.flatMap((file, index) => {
+    const earlier = mergeSources(files.slice(0, index))
+    return pathsOfLostItems(earlier.value, file.value, []).map(
+      path =>
+        `${file.place(path)?.where}: ${path.join('.')} replaces the list in ${earlier.place(path)?.where}. If both are meant, write one list`,
+    )
+  })
+}
+
+function pathsOfLostItems(before: unknown, after: unknown, path: Path): Path[] {
+  if (isRecord(before) && isRecord(after))
+    return Object.keys(after).flatMap(key => pathsOfLostItems(before[key], after[key], [...path, key]))
+  if (![before, after].some(Array.isArray) || JOINED_LIST.test(path.join('.'))) return []
+  const isKept = (item: unknown) => itemsOf(after).some(other => isDeepStrictEqual(other, item))
+  return itemsOf(before).every(isKept) ? [] : [path]
+}
+
+/** Finds the source of an item in a joined list, and the path that the item has there. */
+function itemOfJoinedList(sources: readonly Source[], path: Path) {
+  const at = path.findIndex((_, length) => JOINED_LIST.test(path.slice(0, length).join('.')))
+  if (at < 0) return undefined
+  let index = Number(path[at])
+  for (const source of sources) {
+    let list = source.value
+    for (const key of path.slice(0, at)) list = isRecord(list) ? list[String(key)] : undefined
+    if (index < itemsOf(list).length) return { source, path: path.with(at, index) }
+    index -= itemsOf(list).length
+  }
+  return undefined
+}
+
+/** One value stands for a list with one item. */
+function itemsOf(list: unknown): unknown[] {
+  return [list ?? []].flat()
+}
+
 function mergeValues(before: unknown, after: unknown, path: string): unknown {
-  if (JOINED_LISTS.includes(path) && before !== undefined) return [before, after].flat()
+  if (JOINED_LIST.test(path) && before !== undefined) return [...itemsOf(before), ...itemsOf(after)]
   if (!isRecord(before)) return after
   if (!isRecord(after)) return after ?? before // an empty section is null and changes nothing
   const merged: Record<string, unknown> = { ...before }
