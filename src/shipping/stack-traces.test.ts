@@ -46,15 +46,51 @@ created by main.main in goroutine 1
 \t/srv/main.go:8 +0x1a`,
   Ruby: `shop.rb:2:in 'open': no cart (RuntimeError)
 \tfrom shop.rb:5:in '<main>'`,
+  "Python's logging": `ERROR:root:cannot open the cart
+Traceback (most recent call last):
+  File "/srv/shop.py", line 2, in <module>
+KeyError: 'a'`,
+  'Python with a message of two lines': `Traceback (most recent call last):
+  File "/srv/shop.py", line 2, in <module>
+psycopg2.OperationalError: connection refused
+Is the server running?`,
+  "Java's logger": `12:00:01.123 [main] ERROR shop.Cart - cannot open the cart
+java.sql.SQLException: no such table
+Position: 15
+\tat shop.Cart.open(Cart.java:12)`,
+  'Node without a module': `node:internal/modules/cjs/loader:1228
+  throw err;
+  ^
+
+Error: Cannot find module 'express'
+Require stack:
+- /srv/app.js
+    at Module._resolveFilename (node:internal/modules/cjs/loader:1225:15) {
+  code: 'MODULE_NOT_FOUND',
+  requireStack: [ '/srv/app.js' ]
+}
+
+Node.js v20.19.0`,
+  PHP: `PHP Fatal error:  Uncaught Exception: no cart in /srv/shop.php:3
+Stack trace:
+#0 {main}
+  thrown in /srv/shop.php on line 3`,
 }
 
 test.each(Object.entries(TRACES))(
   'a stack trace of %s is one record, and the lines around it are others',
   (_, trace) => {
-    const lines = ['before', ...trace.split('\n'), ...trace.split('\n'), 'after']
-    expect(recordsOf(lines)).toEqual(['before', trace, trace, 'after'])
+    const lines = ['before', ...trace.split('\n'), ...trace.split('\n'), 'INFO after']
+    expect(recordsOf(lines)).toEqual(['before', trace, trace, 'INFO after'])
   },
 )
+
+test('a line after an error is a record of its own if it comes later, or begins as a record does', () => {
+  const lines = ['Error: no cart', 'listening']
+  expect(recordsOf(lines, 100)).toEqual(lines)
+  for (const next of ['Error: no user', '2026-01-02 ok', '10.0.0.1 - GET /', '{"level":30}'])
+    expect(recordsOf(['Error: no cart', next])).toHaveLength(2)
+})
 
 test('lines that are only indented stay records of their own', () => {
   const lines = ['rows:', '   1', '   2']

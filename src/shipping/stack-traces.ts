@@ -1,17 +1,48 @@
 import { LINE_BYTES_MAX, type StoredLine } from '../logs/index.ts'
 
-/** The part of a stack trace that the last line belongs to. `none`: it can still be the first line of one. */
-type Part = 'none' | 'frames' | 'python' | 'python-error' | 'python-chain' | 'go'
+/**
+ * The part of an error that the last line belongs to.
+ * - `none`: it can still be the first line of a stack trace
+ * - `heading`: a logger's own line, which the error may follow
+ * - `source`: the line of code that Node prints before an error
+ */
+type Part =
+  | 'none'
+  | 'heading'
+  | 'source'
+  | 'message'
+  | 'frames'
+  | 'end'
+  | 'python'
+  | 'python-error'
+  | 'python-chain'
+  | 'go'
 
 const RECORD_BYTES_MAX = 64 * 1024
 /** A line joins a record only if it was written so soon after the line before. Each last line of a log waits so long. */
 const PAUSE_MS_MAX = { afterFirstLine: 300, inTrace: 2_000 }
+/** The lines of an error's message can have any text. But they are written together. */
+const MESSAGE_PAUSE_MS_MAX = 50
 
 /** Output that looks like an endless stack trace must not wait for 64 KiB. */
 const TRACE_MS_MAX = 10_000
 
-/** Java, Node, .NET and Ruby. */
-const FRAME = /^\s+at \S|^Caused by: |^\tfrom \S+:\d/
+const HEADING = /^.{0,200}(error|exception|critical|fatal|severe|warn|fail)/i
+/** The first line of an error in Node, Java, .NET and Ruby. */
+const ERROR =
+  /^(Exception in thread |Unhandled exception\. |[\w.$]{0,200}(Error|Exception)( \[\w+\])?(:|$)|\S{1,300}:\d+:in .*\)$)/
+/** Java and .NET name the package, which the heading of another record does not begin with. */
+const QUALIFIED_ERROR = /^\w+\.[\w.$]{1,200}(Error|Exception)(:|$)/
+/** Loggers begin a record with a time, an address, a level, or JSON. */
+const LOG_RECORD =
+  /^(\W?\d+[-/:.]\d+[-/:.]\d|\{"|\w+=|[A-Z], \[|\W?(\w{3} ){1,2} ?\d+ \d\d:|\W?(trace|debug|info|notice|warn|warning|error|critical|fatal)\b)/i
+const NODE_SOURCE = /^(node:|file:|\/)\S{1,300}:\d+$/
+const NODE_VERSION = /^Node\.js v\d/
+/** Java, Node, .NET, Ruby and PHP. */
+const FRAME = /^\s+at \S|^\tfrom \S+:\d|^Stack trace:$/
+const JAVA_CAUSE = /^Caused by: /
+/** Node prints the fields of an error in braces, and PHP numbers its frames. */
+const AFTER_FRAME = /^([ \t]|\}$|#\d+ )/
 const PYTHON = /^Traceback \(most recent call last\):$/
 const PYTHON_CHAIN =
   /^(During handling of the above exception|The above exception was the direct cause)/
@@ -34,7 +65,7 @@ export class LineGroup {
   constructor(first: StoredLine) {
     this.first = this.#last = first
     this.#text = first.text
-    this.#part = PYTHON.test(first.text) ? 'python' : GO.test(first.text) ? 'go' : 'none'
+    this.#part = firstPart(first.text)
   }
 
   get text(): string {
@@ -47,7 +78,7 @@ export class LineGroup {
 
   /** @returns false if the line does not belong to this group */
   add(line: StoredLine): boolean {
-    const part = partAfter(this.#part, line.text)
+    const part = partAfter(this.#part, line.text, line.atMs - this.#last.atMs)
     if (part === undefined || line.begin !== this.end || this.msSinceComplete(line.atMs) > 0)
       return false
     if (line.atMs - this.first.atMs > TRACE_MS_MAX) return false
@@ -64,22 +95,45 @@ export class LineGroup {
 
   /** Negative while a line that is written at `wallMs` can join. A clock that was set back ends the group. */
   msSinceComplete(wallMs: number): number {
-    const pauseMsMax = this.#part === 'none' ? PAUSE_MS_MAX.afterFirstLine : PAUSE_MS_MAX.inTrace
+    const isInTrace = this.#last !== this.first || this.#part === 'python' || this.#part === 'go'
+    const pauseMsMax = isInTrace ? PAUSE_MS_MAX.inTrace : PAUSE_MS_MAX.afterFirstLine
     return Math.abs(wallMs - this.#last.atMs) - pauseMsMax
   }
 }
 
-/** Returns undefined if the line begins a new record. */
-function partAfter(part: Part, text: string): Part | undefined {
+function firstPart(text: string): Part {
+  if (PYTHON.test(text)) return 'python'
+  if (GO.test(text)) return 'go'
+  if (NODE_SOURCE.test(text)) return 'source'
+  if (ERROR.test(text)) return 'message'
+  return HEADING.test(text) ? 'heading' : 'none'
+}
+
+/** Returns undefined if the line begins a new record. @param pauseMs the time since the line before */
+function partAfter(part: Part, text: string, pauseMs: number): Part | undefined {
+  const isTogether = pauseMs <= MESSAGE_PAUSE_MS_MAX
+  const isMessage = () =>
+    isTogether && !LOG_RECORD.test(text) && ['none', 'heading'].includes(firstPart(text))
+  const trace = FRAME.test(text) ? 'frames' : JAVA_CAUSE.test(text) ? 'message' : undefined
   switch (part) {
     case 'none':
-      return FRAME.test(text) ? 'frames' : undefined
-    case 'frames': // Node prints the fields of an error in braces
-      return INDENTED.test(text) || FRAME.test(text) || text === '}' ? part : undefined
+      return trace
+    case 'heading':
+      if (isTogether && PYTHON.test(text)) return 'python'
+      return isTogether && QUALIFIED_ERROR.test(text) ? 'message' : trace
+    case 'source':
+      return trace ?? (ERROR.test(text) ? 'message' : isMessage() ? part : undefined)
+    case 'message':
+      return trace ?? (isMessage() ? part : undefined)
+    case 'frames':
+      return trace ?? (AFTER_FRAME.test(text) ? part : text === '' ? 'end' : undefined)
+    case 'end':
+      return NODE_VERSION.test(text) ? part : undefined
     case 'python':
       return INDENTED.test(text) ? part : 'python-error'
     case 'python-error':
-      return text === '' ? part : PYTHON_CHAIN.test(text) ? 'python-chain' : undefined
+      if (PYTHON_CHAIN.test(text)) return 'python-chain'
+      return text === '' || isMessage() ? part : undefined
     case 'python-chain':
       return text === '' ? part : PYTHON.test(text) ? 'python' : undefined
     case 'go':
