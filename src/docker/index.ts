@@ -4,7 +4,7 @@
  */
 export * from './answers.ts'
 export { DockerClient } from './drivers/client.ts'
-export { runHealthCheck } from './drivers/health-check.ts'
+export { checkFailureOf, runHealthCheck } from './drivers/health-check.ts'
 export { pullImage } from './drivers/images.ts'
 export { EngineError, EngineUnreachableError } from './errors.ts'
 export { LogDecoder, type LogFrame } from './log-decoder.ts'

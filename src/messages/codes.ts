@@ -184,6 +184,8 @@ export type ContainerReason =
   | {
       readonly code: 'container-unchecked' | 'container-unhealthy' | 'container-check-broken'
       readonly output?: string | undefined
+      /** True if the container's port has answered Muster's own probe. */
+      readonly isAnswering?: boolean | undefined
     }
   | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
   /** Its labels name `port`, which is the host's side of `innerPort`. */

@@ -12,8 +12,8 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason, 'code'> = {
   'container-unchecked': ({ output }) =>
     say`it is starting, and its health check has not passed yet${quoted(output)}`,
   'container-unhealthy': ({ output }) => say`its health check fails${quoted(output)}`,
-  'container-check-broken': ({ output }) =>
-    say`its health check cannot run${quoted(output)}. Correct the check, or remove it`,
+  'container-check-broken': ({ output, isAnswering }) =>
+    say`${isAnswering === true ? 'the application has answered, but ' : ''}its health check cannot run${quoted(output)}. Correct the check, or remove it`,
   'container-port-silent': ({ port, problem }) =>
     say`port ${port} does not answer: ${problem}. The labels must name the port on which the application listens, and it must listen on 0.0.0.0`,
   'container-port-outer': ({ port, innerPort }) =>

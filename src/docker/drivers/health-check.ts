@@ -3,6 +3,9 @@ import type { DockerClient } from './client.ts'
 
 const OUTPUT_CHARS_MAX = 4_096
 const READ_BYTES_MAX = 2 ** 20
+/** The words of dash, BusyBox, Bash and the engine. `|| exit 1` hides the status of the shell, but not these. */
+const CANNOT_RUN =
+  /^(\S*\/)?(ba|da|a)?sh: ((line )?\d+: )?\S+: ((command )?not found|Permission denied)\s*$|^OCI runtime exec failed/
 
 /**
  * Runs a container's health check as the engine would. It has no time limit, because the engine cannot end it.
@@ -29,4 +32,12 @@ export async function runHealthCheck(
   }
   const { ExitCode } = await engine.ask('GET', `/exec/${Id}/json`, InspectedExec, { signal })
   return { ExitCode: ExitCode ?? -1, Output: output }
+}
+
+/** Returns the last line of a check that has failed, and whether its command could not run at all. */
+export function checkFailureOf({ ExitCode, Output = '' }: Partial<CheckResult>) {
+  const lastLine = Output.split(/[\r\n]+/).findLast(text => text.trim() !== '')
+  // A shell ends with 126 or 127 if it cannot run a command. After a fallback such as `|| wget`, another line is last.
+  const cannotRun = ExitCode === 126 || ExitCode === 127 || CANNOT_RUN.test(lastLine ?? '')
+  return { cannotRun, lastLine: lastLine?.trim() }
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { describe, swarmServiceOf } from './found-container.ts'
+import { describe, type FoundContainer, reasonOf, swarmServiceOf } from './found-container.ts'
 
 test('labels on a service of Swarm are named, unless its containers have them, too', () => {
   const labels = { 'muster.host': 'kiosk.test', 'muster.port': '7050' }
@@ -8,4 +8,18 @@ test('labels on a service of Swarm are named, unless its containers have them, t
     { routes: ['kiosk.test'], reason: { code: 'container-of-swarm' } },
   ])
   expect(swarmServiceOf('kiosk', labels, labels)).toBeUndefined()
+})
+
+test.each([
+  ['/bin/sh: 1: curl: not found\r\n', 'container-check-broken'],
+  ['/bin/sh: curl: not found\n', 'container-check-broken'],
+  ['/bin/bash: line 1: curl: command not found\n', 'container-check-broken'],
+  ['/bin/sh: curl: not found\nwget: server returned error: HTTP/1.1 500\n', 'container-unhealthy'],
+  ['error: user: not found\n', 'container-unhealthy'],
+])('a health check that prints %j and ends with status 1 gives %s', (Output, code) => {
+  const container = { health: 'unhealthy', servers: [{ pool: 'web' }] } as unknown as FoundContainer
+  const lastCheck = { ExitCode: 1, Output }
+  const run = { sinceMs: 0, answering: new Set(['web']), silent: new Map(), lastCheck }
+  const answers = code === 'container-check-broken' && { isAnswering: true }
+  expect(reasonOf(container, 'web', run)).toMatchObject({ code, ...answers })
 })

@@ -1,10 +1,11 @@
 /** Decides from the engine's answers whether a container with labels is ready, and where it is reached. Pure. */
 import { formatAddress } from '../../base/index.ts'
-import type {
-  CheckResult,
-  InspectedContainer,
-  InspectedImage,
-  ListedContainer,
+import {
+  checkFailureOf,
+  type CheckResult,
+  type InspectedContainer,
+  type InspectedImage,
+  type ListedContainer,
 } from '../../docker/index.ts'
 import type { ContainerReason } from '../../messages/index.ts'
 import {
@@ -168,7 +169,7 @@ export function reasonOf(
   if (standstill !== undefined) return standstill
   const server = servers.find(candidate => candidate.pool === pool)
   if (server === undefined) return { code: 'container-no-address' }
-  if (health === 'unhealthy') return checkReason('container-unhealthy', run?.lastCheck)
+  if (health === 'unhealthy') return checkReason('container-unhealthy', run, pool)
   const { port, innerPort } = server
   if (!run?.answering.has(pool)) {
     if (innerPort !== undefined) return { code: 'container-port-outer', port, innerPort }
@@ -178,7 +179,7 @@ export function reasonOf(
       : { code: 'container-port-silent', port, problem: printable(problem) }
   }
   return health === 'starting' && run.lastCheck?.ExitCode !== 0
-    ? checkReason('container-unchecked', run.lastCheck)
+    ? checkReason('container-unchecked', run, pool)
     : undefined
 }
 
@@ -238,13 +239,13 @@ export function describe(
 
 function checkReason(
   code: 'container-unhealthy' | 'container-unchecked',
-  check: CheckResult | undefined,
+  run: Run | undefined,
+  pool: string,
 ): ContainerReason {
-  const { ExitCode, Output = '' } = check ?? {}
-  const line = Output.split(/[\r\n]+/).findLast(text => text.trim() !== '')
-  // A shell ends with 126 or 127 if it cannot run a command.
-  const isBroken = ExitCode === 126 || ExitCode === 127 || Output.startsWith('OCI runtime exec failed')
-  return { code: isBroken ? 'container-check-broken' : code, output: line && printable(line.trim()) }
+  const { cannotRun, lastLine } = checkFailureOf(run?.lastCheck ?? {})
+  const output = lastLine && printable(lastLine)
+  if (!cannotRun) return { code, output }
+  return { code: 'container-check-broken', output, isAnswering: run?.answering.has(pool) }
 }
 
 function standstillOf({ State, Status }: ListedContainer): ContainerReason | undefined {

@@ -27,6 +27,7 @@ const Reason: z.ZodType<ContainerReason> = z.union([
   z.object({
     code: z.enum(['container-unchecked', 'container-unhealthy', 'container-check-broken']),
     output: text.optional(),
+    isAnswering: z.boolean().optional(),
   }),
   z.object({ code: z.literal('container-port-silent'), port, problem: text }),
   z.object({ code: z.literal('container-port-outer'), port, innerPort: port }),

@@ -6,16 +6,18 @@ import {
   isAlive,
   messageOf,
   type ProcessIdentity,
+  quoteLine,
   signalProcess,
   sleep,
 } from '../../../base/index.ts'
 import {
+  checkFailureOf,
   Created,
   type DockerClient,
   EngineError,
   InspectedContainer,
-  InspectedExec,
   pullImage,
+  runHealthCheck,
 } from '../../../docker/index.ts'
 import { LaunchError } from '../../errors.ts'
 import type { ServiceReason } from '../../reason.ts'
@@ -339,21 +341,19 @@ export class ContainerRuntime implements Runtime {
 
   /** Runs a health check in the container. @returns the problem */
   async #runTest(id: string, test: readonly string[], timeoutMs: number): Promise<string | undefined> {
-    const [kind = '', ...command] = test
-    if (kind === 'NONE') return undefined
-    const Cmd = kind === 'CMD-SHELL' ? ['/bin/sh', '-c', ...command] : command
-    const body = { Cmd, AttachStdout: true, AttachStderr: true }
-    const { Id } = await this.#engine.ask('POST', `/containers/${id}/exec`, Created, { body })
+    if (test[0] === 'NONE') return undefined
     const signal = AbortSignal.timeout(timeoutMs)
-    const options = { body: {}, signal }
     try {
-      for await (const _ of await this.#engine.stream('POST', `/exec/${Id}/start`, options));
+      const result = await runHealthCheck(this.#engine, id, test, signal)
+      if (result.ExitCode === 0) return undefined
+      const { cannotRun, lastLine } = checkFailureOf(result)
+      return cannotRun
+        ? `its health check cannot run: ${quoteLine(lastLine) ?? 'no output'}. Correct the check, or remove it`
+        : `its health check ended with status ${result.ExitCode}`
     } catch (failure) {
-      if (!signal.aborted) throw failure
+      if (signal.aborted) return `its health check did not end within ${timeoutMs / 1000} s`
+      throw failure
     }
-    if (signal.aborted) return `its health check did not end within ${timeoutMs / 1000} s`
-    const { ExitCode } = await this.#engine.ask('GET', `/exec/${Id}/json`, InspectedExec)
-    return ExitCode === 0 ? undefined : `its health check ended with status ${ExitCode}`
   }
 }
 
