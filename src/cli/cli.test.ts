@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { Writable } from 'node:stream'
-import { expect, test, vi } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { parse } from 'yaml'
 import {
   ApiResponseError,
@@ -267,6 +267,22 @@ test('an imported service joins a ring and a pool; without them, a command to co
     cluster: { join: ['10.0.0.1'], encrypt: key },
     services: { web: { pool: 'shop' } },
   })
+})
+
+test('an import inside a link such as current keeps the link', async () => {
+  const [before, dir] = [process.cwd(), mkdtempSync(join(tmpdir(), 'muster-cli-'))]
+  onTestFinished(() => {
+    process.chdir(before)
+    vi.unstubAllEnvs()
+    rmSync(dir, { recursive: true })
+  })
+  mkdirSync(join(dir, 'releases/1'), { recursive: true })
+  symlinkSync('releases/1', join(dir, 'current'))
+  process.chdir(join(dir, 'current'))
+  vi.stubEnv('PWD', join(dir, 'current'))
+  writeFileSync('Procfile', 'web: node app.js\n')
+  await toldBy({}, () => runImport(['Procfile'], { dir }))
+  expect(readFileSync(join(dir, 'muster.yaml'), 'utf8')).toContain(`cwd: ${dir}/current\n`)
 })
 
 test('an import changes the file of a running HAProxy of Muster only after the agent has stopped', async () => {

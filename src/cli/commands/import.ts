@@ -15,7 +15,7 @@ import {
   importFile,
   yamlWithoutSecrets,
 } from '../../import/index.ts'
-import { ownIps } from '../init/host.ts'
+import { ownIps, shellDirectory } from '../init/host.ts'
 import { nextCommand } from '../init/next-command.ts'
 import { DEFAULTS } from '../init/options.ts'
 import { KEY_OPTIONS, givenKeys, type KeyOptions, newKey } from '../options/key-input.ts'
@@ -67,7 +67,7 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const directory = resolve(options.dir ?? (process.getuid?.() === 0 ? '/etc/muster' : '.'))
   const yamlPath = join(directory, 'muster.yaml')
   const isNew = !existsSync(yamlPath)
-  const imported = paths.map(path => importFile(sourceFile(path), thisHost))
+  const imported = paths.map(path => importFile(sourceFile(withShellLinks(path)), thisHost))
   const differences = imported.flatMap(file => file.differences ?? [])
   differences.push(...withoutPool(paths, imported, options.pool))
   const [original, second] = paths.filter((_, index) => imported[index]?.template !== undefined)
@@ -112,6 +112,12 @@ export async function runImport(paths: readonly string[], options: ImportOptions
     printMessage(isAlone ? joinHint(paths) : TEMPLATE_HINT)
   }
   printMessage(await nextSteps(imported, config, commands))
+}
+
+/** Keeps a link such as `current` in a relative path, because a deploy points it elsewhere. `..` leaves the link's target. */
+function withShellLinks(path: string): string {
+  const directory = shellDirectory()
+  return directory === process.cwd() || path.split('/').includes('..') ? path : resolve(directory, path)
 }
 
 /** Names the files of which no service can join the pool of `--pool`. */
