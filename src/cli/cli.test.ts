@@ -19,6 +19,7 @@ import { runDrain } from './commands/drain.ts'
 import { exitCodeOf } from './output/exit.ts'
 import { runImport, takeOverHaproxy } from './commands/import.ts'
 import { createLog, formatRecord } from './host/log.ts'
+import { waitForHolders } from './init/start.ts'
 import { runLogs } from './commands/logs.ts'
 import { runMove } from './commands/move-address.ts'
 import { runApply } from './commands/apply.ts'
@@ -177,6 +178,19 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
     rmSync(folder, { recursive: true })
   }
 }
+
+test('init names an address that nobody holds, and the cause', async () => {
+  const routes = {
+    'GET /v1/addresses': () => ({ addresses: [{ ip: '10.0.0.50', holders: [] }] }),
+    'GET /v1/status': () => ({ findings: [{ code: 'vip-no-rights', sentence: 'it has no rights' }] }),
+  }
+  await toldBy(routes, async socket =>
+    expect(await waitForHolders(socket, 0)).toEqual([
+      'no balancer holds 10.0.0.50',
+      'it has no rights',
+    ]),
+  )
+})
 
 test('an empty list of generations gives a message and no error', async () => {
   const none = { 'GET /v1/generations': () => ({ generations: [] }) }

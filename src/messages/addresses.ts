@@ -44,8 +44,8 @@ export const ADDRESS_SENTENCES: Sentences<AddressMessage, 'code'> = {
     say`the program ${program} is missing, so this balancer cannot hold a shared address. Its own addresses work. Install the package ${program === 'ip' ? 'iproute2' : program}`,
   'vip-no-rights':
     'this agent may not change addresses, so this balancer cannot hold a shared address. Its own addresses work. Run the agent as root. A container needs cap_add: [NET_ADMIN, NET_RAW]',
-  'vip-keepalived-fails': ({ detail }) =>
-    say`keepalived has failed on this balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster tries again. To see more: muster logs keepalived`,
+  'vip-keepalived-fails': ({ detail, hasLog }) =>
+    say`keepalived has failed on this balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster tries again${hasLog === false ? '' : '. To see more: muster logs keepalived'}`,
   'vip-router-id-taken': ({ ip, routerId, file }) =>
     say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), which ${ip} needs. HAProxy keeps running. Stop that keepalived, or write another balancer.failover.router_id on all balancers`,
   'vip-move-breaks': ({ balancer, obstacle }) =>

@@ -38,6 +38,7 @@ export function priorityText(priority: number): string {
 
 /**
  * - `script_user` is first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
+ * - Without `router_id`, keepalived looks up the host's name, and waits for a silent name server. VRRP does not use it.
  * - The script is for the time without an agent. It fails twice only if HAProxy is not started again.
  * - No real-time scheduling. At a reload, keepalived 2.2.7 lowers its limit for that, and cannot raise it again
  *   without CAP_SYS_RESOURCE. The kernel then kills it.
@@ -49,6 +50,7 @@ export function keepalivedText(settings: KeepalivedSettings): string {
   return `# Written by Muster from balancer.address. Changes made here are lost.
 global_defs {
   script_user ${settings.user}
+  router_id muster
   enable_script_security
   vrrp_version 3
   vrrp_notify_fifo "${settings.directory}/states.fifo"

@@ -125,8 +125,8 @@ export type AddressProblem =
   | { readonly code: 'vip-program-missing'; readonly program: string }
   /** The agent lacks NET_ADMIN or NET_RAW. */
   | { readonly code: 'vip-no-rights' }
-  /** keepalived refuses its file, keeps ending, or was frozen and has been replaced. `detail`: its words, or the supervisor's. */
-  | { readonly code: 'vip-keepalived-fails'; readonly detail: string }
+  /** keepalived refuses its file, keeps ending, or was frozen and has been replaced. `detail`: its words, or the supervisor's. It has no log before its first start. */
+  | { readonly code: 'vip-keepalived-fails'; readonly detail: string; readonly hasLog: boolean }
   /** Another keepalived on this host has the same `virtual_router_id` in `file`. */
   | {
       readonly code: 'vip-router-id-taken'

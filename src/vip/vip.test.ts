@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { Election, type View } from './election.ts'
+import { keepalivedText } from './files.ts'
 import { balancingOfferOf, offerOf, targetOf } from './offers.ts'
 import { placeOf, routerIdsOf } from './place.ts'
 import { HOLDING } from './priority.ts'
@@ -210,4 +211,9 @@ test("a report cannot put text into keepalived's file", () => {
     report.safeParse({ ...READY, version: 1, addresses: [other(2, { source })] })
   expect(withSource('10.0.0.2').success).toBe(true)
   expect(withSource('fe80::1%x\n}\nnotify /bin/evil').success).toBe(false)
+})
+
+test('keepalived gets a name, so that it asks no name server for one', () => {
+  const settings = { directory: '/run', user: 'root', intervalMs: 1_000, haproxyCheck: undefined }
+  expect(keepalivedText({ ...settings, instances: [] })).toMatch(/^ {2}router_id \w+$/m)
 })

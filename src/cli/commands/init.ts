@@ -14,7 +14,7 @@ import { balancerCommand, nextCommand } from '../init/next-command.ts'
 import { DEFAULTS, defaultPort, type InitOptions, parseScale } from '../init/options.ts'
 import type { Setup } from '../init/plan.ts'
 import { READY_OPTIONS } from '../init/sentences.ts'
-import { waitForStart } from '../init/start.ts'
+import { waitForHolders, waitForStart } from '../init/start.ts'
 import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { EXIT } from '../output/exit.ts'
 import { scaleTextWithWarnings } from '../output/scale-text.ts'
@@ -29,6 +29,7 @@ import {
 import { waitAndReport } from './restart.ts'
 import { startUnit } from '../host/systemd.ts'
 import { toInteger } from '../options/to-integer.ts'
+import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 
@@ -106,8 +107,10 @@ async function runInit(typed: TypedOptions): Promise<void> {
       'stopped and disabled haproxy.service: it had no frontend, and balancers of Muster have their own HAProxy',
     )
   const isBroken = isStarted && !(await reportStart(setup))
-  const hasHttps = isStarted && setup.domain.length > 0 && (await waitForCertificates(socketOf({})))
-  if (setup.balancer)
+  const isHeld = !isStarted || setup.address.length === 0 || (await reportHolders())
+  const hasHttps =
+    isStarted && isHeld && setup.domain.length > 0 && (await waitForCertificates(socketOf({})))
+  if (setup.balancer && isHeld)
     printMessage(`the site: ${hasHttps ? `https://${setup.domain[0]}/` : siteUrl(setup)}`)
   if (hasHttps)
     printMessage(`HTTP answers, too. To redirect it, set redirect_to_https in ${CONFIG_FILE}`)
@@ -165,6 +168,14 @@ async function reportStart({ run, scale, hasBalancer }: Setup): Promise<boolean>
   if (!hasBalancer) printMessage('the ring has no balancer yet')
   if (!isReady) printMessage(await repairText())
   return isReady
+}
+
+/** @returns false if a shared address has no holder */
+async function reportHolders(): Promise<boolean> {
+  const problems = await waitForHolders(socketOf({}))
+  for (const problem of problems) printMessage(printable(problem))
+  if (problems.length > 0) process.exitCode = EXIT.failed
+  return problems.length === 0
 }
 
 /** Other hosts may run all replicas, and this one may be unable to run the number alone. */

@@ -8,6 +8,8 @@ export class StartTimeoutError extends MusterError {
 }
 
 const WAIT_MS_MAX = 60_000
+/** A first balancer listens for other holders before it takes an address. */
+const HOLDER_MS_MAX = 30_000
 const POLL_MS = 200
 
 /**
@@ -30,6 +32,28 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
           ? 'the agent does not answer. To see why: journalctl -u muster -n 30'
           : 'the agent is up, but cannot join the ring. It keeps trying. To see why: muster why',
       )
+    await sleep(systemClock, POLL_MS)
+  }
+}
+
+/**
+ * Waits until each shared address has a holder.
+ * @returns the sentences that say why one has none. Empty: all are held
+ */
+export async function waitForHolders(socket: string, waitMsMax = HOLDER_MS_MAX): Promise<string[]> {
+  const endMs = systemClock.nowMs() + waitMsMax
+  for (;;) {
+    const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
+    const free = addresses.filter(({ holders }) => holders.length === 0)
+    if (free.length === 0) return []
+    if (systemClock.nowMs() >= endMs) {
+      const { findings = [] } = await apiRequest(socket, 'GET /v1/status')
+      const causes = findings.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-no-holder')
+      return [
+        ...free.map(({ ip }) => `no balancer holds ${ip}`),
+        ...causes.map(({ sentence }) => sentence),
+      ]
+    }
     await sleep(systemClock, POLL_MS)
   }
 }

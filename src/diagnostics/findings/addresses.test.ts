@@ -28,7 +28,7 @@ const PROBLEMS: readonly (readonly [AddressProblem, string])[] = [
   [{ code: 'vip-no-interface', ip, interface: undefined }, 'balancer.failover.interface'],
   [{ code: 'vip-program-missing', program: 'ip' }, 'iproute2'],
   [{ code: 'vip-no-rights' }, 'NET_ADMIN'],
-  [{ code: 'vip-keepalived-fails', detail: 'exit status 2' }, 'muster logs keepalived'],
+  [{ code: 'vip-keepalived-fails', detail: 'exit status 2', hasLog: true }, 'muster logs keepalived'],
   [{ code: 'vip-router-id-taken', ip, routerId: 50, file: '/etc/k.conf' }, 'failover.router_id'],
   [BREAKS, 'nftables'],
   [{ code: 'vip-balancer-silent', balancer: 'lb-2', detail: 'timed out' }, '7947'],
@@ -52,6 +52,11 @@ test.each(PROBLEMS)('doctor fails, and says what helps, for %o', (problem, help)
   expect(findings.map(({ code }) => code)).toEqual([problem.code])
   expect(findings.map(sentenceOf).join()).toContain(help)
   expect(findings.map(sentenceOf).join()).not.toContain(MISSING)
+})
+
+test('the log of keepalived is not recommended before keepalived has run', () => {
+  const findings = findingsWith({ code: 'vip-keepalived-fails', detail: 'refused', hasLog: false })
+  expect(findings.filter(isWarning).map(sentenceOf).join()).not.toContain('muster logs')
 })
 
 test('the headline says that users are affected while an address has two holders, or none', () => {

@@ -24,7 +24,8 @@ export function run(program: string, ...args: string[]): Promise<string> {
   return new Promise((resolve, reject) => {
     execFile(systemProgram(program), args, options, (cause, stdout, stderr) => {
       if (cause === null) return resolve(stdout)
-      const words = stderr.trim().split('\n').slice(0, 3).join('; ') || cause.message
+      const silence = cause.killed ? `it did not end within ${COMMAND_MS_MAX / 1000} s` : cause.message
+      const words = stderr.trim().split('\n').slice(0, 3).join('; ') || silence
       reject(new Error(`${program}: ${words.slice(0, 300)}`, { cause }))
     })
   })

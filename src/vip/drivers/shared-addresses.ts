@@ -521,7 +521,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const fault =
       faulty && `it stays in the state FAULT for ${faulty.ip}; it may not see HAProxy or the interface`
     const detail = (isFailing ? this.#deps.explain(status) : undefined) ?? recent?.detail ?? fault
-    return detail === undefined ? [] : [{ code: 'vip-keepalived-fails', detail }]
+    return detail === undefined
+      ? []
+      : [{ code: 'vip-keepalived-fails', detail, hasLog: status !== undefined }]
   }
 
   #noteFailure(detail: string): void {

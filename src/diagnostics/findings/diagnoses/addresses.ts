@@ -69,7 +69,10 @@ export const ADDRESS_DIAGNOSES = {
     ...CANNOT_HOLD,
     headline: { prefix: 'keepalived on', present: 'has failed', past: 'had failed' },
     balancerNote: 'keepalived failed',
-    advice: ({ facts }) => [say`Read its log on ${facts.node}.`, 'muster logs keepalived'],
+    advice: ({ facts, warning }) =>
+      warning?.code === 'vip-keepalived-fails' && !warning.hasLog
+        ? [say`Remove the cause on ${facts.node}, then look again.`, DOCTOR]
+        : [say`Read its log on ${facts.node}.`, 'muster logs keepalived'],
   },
 } satisfies Record<string, Diagnosis>
 
