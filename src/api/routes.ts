@@ -324,12 +324,6 @@ export const ROUTES = {
     query: z.object({ service }),
     answer: 'RolloutReport',
   },
-  'POST /v1/reject': {
-    summary: 'Takes the running version of a service out of traffic until its next restart.',
-    rights: ['socket', 'ring'],
-    query: z.object({ service, user }),
-    answer: 'RejectBegun',
-  },
   'POST /v1/release': {
     summary: 'Starts the command `release` of a service.',
     rights: ['socket', 'ring'],

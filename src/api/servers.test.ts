@@ -135,7 +135,6 @@ const FOR_AGENTS = [
   'GET /v1/version',
   'POST /v1/deploy-progress',
   'POST /v1/deploy-step',
-  'POST /v1/reject',
   'POST /v1/release',
   'POST /v1/restart',
 ]

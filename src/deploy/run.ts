@@ -174,24 +174,10 @@ export class DeployRun {
   }
 
   async #watch(node: string, before: RolloutOutcome, signal: AbortSignal): Promise<RolloutOutcome> {
-    const { watchMs, hosts } = this.#plan
+    const { watchMs } = this.#plan
     this.#deps.record.add({ code: 'host-watched', node, forMs: watchMs })
     const { outcome, problem } = await watchNewVersion(this.#target(node), before, watchMs, signal)
-    if (problem === undefined) return outcome
-    const sentence = hosts.length > 1 ? `${problem}. ${await this.#reject(node)}` : problem
-    return { ...outcome, state: 'failed', sentence }
-  }
-
-  /** Takes a bad version out of traffic. @returns a sentence about the result */
-  async #reject(node: string): Promise<string> {
-    const { socket, record, agentStop } = this.#deps
-    const { service, user } = record.state
-    try {
-      await apiRequest(socket, 'POST /v1/reject', { service, node, user }, agentStop)
-      return `${node} gets no new requests until its next restart of ${service}`
-    } catch (failure) {
-      return `${node} still gets requests, because it could not be drained: ${messageOf(failure)}`
-    }
+    return problem === undefined ? outcome : { ...outcome, state: 'failed', sentence: problem }
   }
 
   /** A host that was dead at the beginning may have come back. */

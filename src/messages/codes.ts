@@ -312,8 +312,6 @@ export type Warning =
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
   /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
   | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
-  /** `muster restart --everywhere` found that the service's version answers with errors. */
-  | { readonly code: 'service-rejected'; readonly service: string }
   /** `place` is a list of a registry. If several services share it, `service` has all their names. */
   | {
       readonly code: 'register-fails'

@@ -193,8 +193,6 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     'it was ready on its host, but the balancers got no good answer from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
   'register-fails': ({ service, place, problem, forMs }) =>
     say`for ${age(forMs)}, this host cannot keep ${service} up to date in ${place}: ${problem}. Services run, start and stop anyway, and the agent keeps trying`,
-  'service-rejected': ({ service }) =>
-    say`${service} gets no requests until its next restart, because its version answered with errors`,
   'change-waits': ({ outdated, unready }) =>
     say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run muster restart ${unready?.[0]?.name}, or apply another configuration`,
   'rolled-back': ({ generation }) =>

@@ -9,18 +9,9 @@ export const DOWN_AFTER_MS = 600_000
 
 /**
  * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
- * and already carries twice its usual load. `rejected`: a deploy has taken this host's replicas out of traffic.
- * `bad-version`: that has happened on another host, and a new replica could have the same version.
+ * and already carries twice its usual load.
  */
-export const OBSTACLES = [
-  'full',
-  'no-memory',
-  'no-image',
-  'starts-fail',
-  'hosts-missing',
-  'rejected',
-  'bad-version',
-] as const
+export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail', 'hosts-missing'] as const
 export type Obstacle = (typeof OBSTACLES)[number]
 
 /** A host's announcement about one of its services. `cluster/tags/scale.ts` writes it into a tag. */

@@ -140,17 +140,13 @@ export class ScaledService {
     const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
     const heardBytes = MIB * Math.max(0, ...serving.map(share => share.megabytes))
     this.#heardBytes = isMeasuring || heardBytes === 0 ? undefined : heardBytes
-    const isRejected = (status: ServiceStatus) => status.state === 'ready' && tags.isDraining(status)
     // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
-    const counted = instances.filter(
-      status => status.isSurplus || !(isRejected(status) || drains.hasInstance(status)),
-    )
+    const counted = instances.filter(status => status.isSurplus || !drains.hasInstance(status))
     const isDown = ({ endpoint }: ServiceStatus) =>
       balancers.length > 0 &&
       balancers.every(view => view.isDown(`${serf.local().name}:${endpoint?.port}`))
     const replicas = this.#states.of(counted, isDown)
     this.#noteFailure(instances, replicas)
-    const rejection = instances.some(isRejected) ? 'rejected' : this.#rejectionAmong(peers, replicas)
     const room = roomFor(this.template, {
       replicas: new Set(instances.map(status => status.name)).size,
       listedMax: tags.replicasMax(),
@@ -168,7 +164,7 @@ export class ScaledService {
       override,
       startMsMax: this.startMsMax,
       replicas,
-      ...(rejection === undefined ? room : { room: 0, obstacle: rejection }),
+      ...room,
       isEmptied: isLeaving || this.isRemoved || this.#isDrained(peers),
       ...this.deploys.forPlacement(),
     }
@@ -181,14 +177,6 @@ export class ScaledService {
   stop(): void {
     this.#states.stop()
     this.#image.stop()
-  }
-
-  /** A new replica could have the version that a deploy has rejected. It is better only than none. */
-  #rejectionAmong(peers: readonly Peer[], own: readonly Replica[]): 'bad-version' | undefined {
-    const others = aliveShares(peers, this.name)
-    const isRejected = others.some(({ obstacle, isOutdated }) => obstacle === 'rejected' && !isOutdated)
-    const isServed = sumOf(others, 'serving') > 0 || own.some(({ state }) => state === 'serving')
-    return isRejected && isServed ? 'bad-version' : undefined
   }
 
   /** If all other hosts are gone or drained, a drain does not keep the service down. With `--force` it does. */

@@ -205,7 +205,6 @@ test('real agents answer each request with the fields of its schema, and with no
     () => ask(lb, 'GET /v1/logs', { service: 'access' }),
     ({ lines }) => lines.some(({ request }) => request),
   )
-  await ask(web, 'POST /v1/reject', { service: 'worker' })
   await ask(lb, 'POST /v1/handover')
   expect(Object.keys(ROUTES).filter(endpoint => !checked.has(endpoint))).toEqual([])
 })

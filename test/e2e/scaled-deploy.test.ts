@@ -60,6 +60,12 @@ class Ring {
     this.putScript(`${before}; ${start}`)
   }
 
+  putBadVersion(): void {
+    const path = join(this.tier.directory, 'bad.cjs')
+    writeFileSync(path, BAD_APP)
+    this.putScript(`exec ${process.execPath} ${path}`)
+  }
+
   putScript(script: string): void {
     writeFileSync(this.#app, script)
   }
@@ -195,32 +201,27 @@ test('a host that has missed a deploy serves its old version when no other host 
   expect(await ring.versions()).toEqual(['v2'])
 })
 
-test('a version that answers with errors stays on the first host, and the good replicas stay', {
+test('after a version that answers with errors, the good replicas stay, and a missing one is started', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const ring = new Ring(tier, 2, { scale: 4 })
+  const ring = new Ring(tier, 2, { scale: 2 })
   const [first, second] = ring.hosts as [TierAgent, TierAgent]
-  await until(async () => (await pidsOn(first)).length === 2 && (await pidsOn(second)).length === 2)
-  await ring.untilServing(4)
+  await until(async () => (await pidsOn(first)).length === 1 && (await pidsOn(second)).length === 1)
+  await ring.untilServing(2)
   const good = await pidsOn(second)
-  writeFileSync(join(tier.directory, 'bad.cjs'), BAD_APP)
-  ring.putScript(`exec ${process.execPath} ${join(tier.directory, 'bad.cjs')}`)
-  const load = loadOn(tier)
-  await expect(tier.ask(ring.lb, ...EVERYWHERE, '1m')).rejects.toThrow(
-    /host-1 failed: .* answered with an error.*host-1 gets no new requests/,
-  )
+  ring.putBadVersion()
+  const load = loadOn(tier, { ratePerSecond: 20 })
+  await expect(tier.ask(ring.lb, ...EVERYWHERE, '1m')).rejects.toThrow(/host-1 failed: .* error/)
   await load.stop()
-
-  const third = ring.addHost()
-  // The tag of a host that has settled, and has no room.
-  await until(async () => /host-3.*scale\.web=[a-z\d]*x6/.test(await tier.ask(third, 'members')))
-  expect(await pidsOn(second, third)).toEqual(good)
-  expect(await ring.versions()).toEqual(['v1'])
+  expect(await pidsOn(second)).toEqual(good)
 
   ring.putVersion('v3')
+  await tier.ask(ring.lb, 'scale', 'web', '3')
+  await until(async () => (await ring.versions()).includes('v3'))
+
   await tier.ask(ring.lb, ...EVERYWHERE, '0')
-  await ring.untilServing(4)
+  await ring.untilServing(3)
   expect(await ring.versions()).toEqual(['v3'])
 })
 

@@ -85,19 +85,14 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
   await expect(tier.ask(again, 'doctor')).rejects.toThrow('would use another ring key')
 })
 
-test('a member cannot reject the last server of a pool, and the history has its address', async () => {
+test('the history has the address of a member that restarts a service', async () => {
   await using tier = await Tier.open()
   const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
-  const servers = [2, 3].map(host => tier.backend(`web-${host}`, host, { cluster }))
-  await untilReady(lb, ['web-2', 'web-3'])
-  const reject = async (host: number) =>
-    (await askWith(RING, tier.ip(host), '/v1/reject?service=web&user=ops', 'POST')).status
-  const statuses = await Promise.all([reject(2), reject(3)])
-  expect(statuses.toSorted((a, b) => a - b)).toEqual([200, 409])
-  const last = servers[statuses.indexOf(409)] as TierAgent
-  await untilReady(lb, [last.name])
-  expect(await reject(2 + statuses.indexOf(409))).toBe(409)
-  expect(await tier.ask(last, 'history')).toMatch(/ops from \d+\.\d+\.\d+\.\d+/)
+  const web = tier.backend('web-2', 2, { cluster })
+  await untilReady(lb, ['web-2'])
+  const { status } = await askWith(RING, tier.ip(2), '/v1/restart?service=web&user=ops', 'POST')
+  expect(status).toBe(200)
+  expect(await tier.ask(web, 'history')).toMatch(/ops from \d+\.\d+\.\d+\.\d+/)
 })
 
 test('a member that claims to be a balancer can neither plant, order nor hold up a certificate', {

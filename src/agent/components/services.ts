@@ -43,10 +43,6 @@ export function manageServices(
         else scheduler.finishedDeploy(service, deploy)
         return { step: 'noted' }
       },
-      'POST /v1/reject': async ({ service, user }) => {
-        await services.reject(service, user)
-        return { drain: 'begun' }
-      },
       'GET /v1/rollout': ({ service }) => services.rollout(service),
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),

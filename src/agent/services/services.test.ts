@@ -162,20 +162,6 @@ test('a stopping agent logs after a second what it waits for, and how to stop it
   await stopped
 })
 
-test('a rejected service drains, with a warning, until its next restart', async () => {
-  const { host: services, supervisor: supervised, tags } = await host(service('w1', 'a'))
-  await services.reject('w1')
-  expect(tags.all()).toEqual({ 'pool.web': '3001!' })
-  expect(services.warnings()).toEqual([{ code: 'service-rejected', service: 'w1' }])
-  services.restart('w1')
-  await vi.waitFor(() => {
-    expect(lines()).toEqual(['w1 a starts', 'w1 a ends', 'w1 a starts'])
-    expect(stateOf(supervised, 'w1')).toBe('ready')
-  }, PATIENT)
-  expect(tags.all()).toEqual({ 'pool.web': '3001' })
-  expect(services.warnings()).toEqual([])
-})
-
 test('a second stop waits for the first one, and kills the services only on request', async () => {
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'))
   left = 1

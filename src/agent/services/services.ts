@@ -14,7 +14,7 @@ import {
   type Supervisor,
 } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { assertMayReject, LeavingServices } from '../../drain/index.ts'
+import { LeavingServices } from '../../drain/index.ts'
 import {
   assertTagsFit,
   balancersIn,
@@ -154,13 +154,8 @@ export class HostServices {
   }
 
   warnings(): Warning[] {
-    const { supervisor, tags } = this.#deps
-    const rejected = supervisor
-      .services()
-      .filter(service => service.state === 'ready' && tags.isDraining(service))
-      .map(({ name }) => ({ code: 'service-rejected', service: name }) as const)
-    const warnings = [...this.#leavingServices.warnings.values(), ...rejected]
-    const blocked = supervisor.blockedChange()
+    const warnings = [...this.#leavingServices.warnings.values()]
+    const blocked = this.#deps.supervisor.blockedChange()
     if (blocked === undefined) return warnings
     const unready = blocked.failed.map(({ name, failure }) => ({
       name,
@@ -284,24 +279,6 @@ export class HostServices {
   stopsFirst(service: string): boolean {
     const template = this.#templateOf(service)
     return template !== undefined && !startsFirst(template) && this.#instancesOf(service).length > 0
-  }
-
-  /**
-   * Drains the running instances of a service until they are replaced, because their version answers
-   * with errors. @throws NotFoundError, RefusedError if a pool would have too few servers
-   */
-  async reject(service: string, user = 'operator'): Promise<void> {
-    const { tags, journal } = this.#deps
-    const instances = this.#instancesOf(service)
-    const record = { kind: 'command', actor: user, command: `reject ${service}` } as const
-    await assertMayReject(this.#deps, instances).catch((failure: unknown) => {
-      const refusal = messageOf(failure)
-      journal.append({ ...record, outcome: `refused: ${refusal}`, refusal })
-      throw failure
-    })
-    for (const { name, instance } of instances)
-      if (instance !== undefined) tags.drain(name, instance.id)
-    journal.append({ ...record, outcome: 'begun' })
   }
 
   /** Restarts all configured services, one by one. If the agent ends now, the next one does it. */

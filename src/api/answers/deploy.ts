@@ -49,8 +49,6 @@ export const RestartBegun = z.object({
 
 export const StepNoted = z.object({ step: z.literal('noted') })
 
-export const RejectBegun = z.object({ drain: z.literal('begun') })
-
 export const ReleaseBegun = z.object({ id: text })
 
 export const StopBegun = z.object({ stop: z.literal('begun') })

@@ -335,16 +335,6 @@ const SITUATIONS: readonly Situation[] = [
     },
     ['app', 'lb-1'],
   ],
-  [
-    'warning',
-    'wrong',
-    {
-      ...service({}, server({ state: 'drain', reason: 'its own agent drains it' })),
-      node: 'web-2',
-      cluster: { ...CLUSTER, warnings: [{ code: 'service-rejected', service: 'app' }] },
-    },
-    ['app', 'errors'],
-  ],
   // membership
   ['left', 'wished', { ...member({ status: 'left' }), servers: [] }, ['not in pool web', '9 s ago']],
   ['key-mismatch', 'wrong', { cluster: { ...CLUSTER, warnings: [KEY] } }, ['web-2', '10.0.0.7']],
@@ -711,13 +701,6 @@ test('doctor has one line for a crashing service and its server; muster why has 
 test('for doctor, a member that left on purpose is no problem', () => {
   const gone = { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] }
   expect(codesOf(findingsOf(withFacts({ ...gone, searchTerm: undefined })))).toEqual(['well ok'])
-})
-
-test('doctor has one line for a service whose version was rejected', () => {
-  const warnings = [{ code: 'service-rejected', service: 'app' }] as const
-  const own = { node: 'web-2', searchTerm: undefined, cluster: { ...CLUSTER, warnings } }
-  const facts = withFacts({ ...service({}, server({ state: 'drain' })), ...own })
-  expect(codesOf(findingsOf(facts))).toEqual(['warning wrong', 'leaving wished'])
 })
 
 test('a node that has another key than the ring is not said to get no answer', () => {

@@ -143,11 +143,6 @@ test.each<[string, Ring, string]>([
     { a: without('full'), b: { isEmptied: true } },
     'web has no other place, so replicas stay on the drained b',
   ],
-  [
-    'version-rejected',
-    { a: without('rejected'), b: without('bad-version') },
-    'rejected the version of web on a',
-  ],
   ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web'],
   ['number-stays', { demand: null }, 'no balancer is alive, so web stays at 5 replicas'],
   ['set-by-hand', { override: 5 }, 'to undo: muster scale web --auto'],

@@ -172,7 +172,6 @@ export const RULES: readonly Rule[] = [
   ['name-clash', hasWarning('name-clash')],
   ['drain-held-back', isDrainSuspended],
   ['drained', c => c.drain !== undefined && !isDrainSuspended(c)],
-  ['warning', hasWarning('service-rejected')],
   // the container with labels
   ['guest-refused', isRefusedSite],
   ['container-unknown', isUnknownSite],
@@ -265,7 +264,6 @@ export const POOL_RULES: readonly Rule[] = [
 /** Rules for a service or pool with `scale`. */
 export const REPLICA_RULES: readonly Rule[] = [
   ['starts-fail', c => hostsWith(c, 'starts-fail').length > 0],
-  ['version-rejected', c => hostsWith(c, 'rejected').length > 0],
   ['no-image', c => hostsWith(c, 'no-image').length > 0],
   ['missed-deploy', ({ replicas }) => replicas?.hosts.some(({ isOutdated }) => isOutdated) === true],
   ['too-few-replicas', ({ replicas }) => replicas !== undefined && isBlocked(replicas)],

@@ -81,17 +81,6 @@ export const REPLICA_DIAGNOSES = {
     },
     advice: ({ name }) => ['See the error of the engine.', shell`muster scale ${name}`],
   },
-  'version-rejected': {
-    severity: 'wrong',
-    sentence: about =>
-      say`a deploy has rejected the version of ${about.name} on ${namesOf(hostsWith(about, 'rejected'))}, so no new replica starts while the old ones serve. Put a version that works in place, then run: muster restart ${about.name} --everywhere`,
-    headline: { prefix: 'The new version of', present: 'is rejected', past: 'was rejected' },
-    cause: () => 'No new replica starts while the old ones serve',
-    advice: ({ name }) => [
-      'Put a version that works in place, then deploy it.',
-      shell`muster restart ${name} --everywhere`,
-    ],
-  },
   'no-other-place': {
     severity: 'wrong',
     sentence: about =>
@@ -181,8 +170,6 @@ const OBSTACLE_NOTES: Readonly<Record<Obstacle, string>> = {
   'no-memory': 'no memory for more',
   'no-image': 'no image',
   'starts-fail': 'starts fail',
-  rejected: 'its new version was rejected',
-  'bad-version': 'may have the rejected version',
   'hosts-missing': 'at twice its usual load, while most hosts are missing',
 }
 
@@ -205,7 +192,6 @@ function whyNoRoom({ replicas }: Case): string {
 
 function wayOut(about: Case): string {
   const { name, replicas } = about
-  if (hostsWith(about, 'rejected').length > 0) return 'Deploy a version that works'
   if (failsEverywhere(about) && replicas?.hosts.length) return 'Repair the service'
   const lower = isSetByHand(replicas)
     ? say`run muster scale ${name} with a lower number`
