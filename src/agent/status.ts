@@ -72,6 +72,7 @@ function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
     pid,
     pool: endpoint?.pool,
     port: spec.port,
+    ...(spec.hasAutoPort === true && { hasAutoPort: true }),
     reason,
     why,
     ...(hasRelease === true && { hasRelease }),

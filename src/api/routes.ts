@@ -314,6 +314,10 @@ export const ROUTES = {
       service,
       user,
       deploy: deployNumber.optional().describe('With `scale`: the number of the deploy that asks.'),
+      part: z
+        .enum(['canary', 'rest'], 'takes canary or rest')
+        .optional()
+        .describe('`canary`: only one replica. `rest`: all but that one. Default: all.'),
     }),
     answer: 'RestartBegun',
     audit: { command: ['restart'], handlerRecords: 'begun' },
@@ -368,7 +372,7 @@ export const ROUTES = {
       watchFor: params
         .wholeNumber(z.int().min(0).max(WATCH_MS_MAX, `at most ${WATCH_MS_MAX}`))
         .optional()
-        .describe('How long the first host is watched, in ms. Default: 10000.'),
+        .describe('How long the first new replica is watched, in ms. Default: 10000.'),
       release: z
         .enum(['always', 'never'], 'takes always or never')
         .optional()

@@ -10,6 +10,6 @@
  */
 export { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'
-export { rolloutOf, trafficOfAll } from './rollout.ts'
+export { rolloutOf } from './rollout.ts'
 export { ScaledRestarts } from './scaled-restarts.ts'
 export { startDeploys } from './start-deploys.ts'

@@ -12,7 +12,7 @@ import { highestDeploy, type Share } from '../placement/index.ts'
 /** An operator's wish to give a service its new version on all hosts. */
 export type DeployRequest = RequestOf<'POST /v1/deploy'>
 
-/** The steps of a deploy: the release, one host that is watched, then the others in groups. */
+/** The steps of a deploy: the release, one replica that is watched, then the hosts in groups. */
 export interface DeployPlan {
   /** The host that runs the service's command `release`. Undefined: none runs. */
   readonly releaseHost: string | undefined
@@ -24,7 +24,7 @@ export interface DeployPlan {
   readonly scaledHosts: readonly string[]
   /** Above the numbers of all earlier deploys. */
   readonly number: number
-  /** For this long, the answers of the first host are compared with those of the others. */
+  /** For this long, the answers of the first new replica are compared with those of the others. */
   readonly watchMs: number
   /** The size of a group. */
   readonly atOnce: number

@@ -76,7 +76,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
 }
 
 async function inTraffic(
-  { endpoint, instance, checkLimit: also }: ServiceStatus,
+  { endpoint, instance, spec, checkLimit: also }: ServiceStatus,
   { serf, peers, course }: RolloutDeps,
   report: (why: Rollout, more?: Partial<RolloutReport>) => RolloutReport,
 ): Promise<RolloutReport> {
@@ -88,6 +88,11 @@ async function inTraffic(
   const withPool = [...answers].filter(([, { hasPool }]) => hasPool)
   if (answers.size === balancers.length && withPool.length === 0)
     return report({ code: 'rollout-no-pool', pool }, { state: 'failed' })
+  const traffic = sumOf(withPool.map(([, answer]) => answer))
+  // An ejected server gets no requests, so its counts would never tell.
+  const ejecting = withPool.filter(([, { isEjected }]) => isEjected).map(([name]) => name)
+  if (ejecting.length > 0)
+    return report({ code: 'rollout-ejected', balancers: ejecting }, { state: 'failed', traffic })
   const missing = balancers.filter(name => {
     const answer = answers.get(name)
     return answer === undefined || (answer.hasPool && !answer.isInTraffic && !answer.isDrained)
@@ -98,27 +103,19 @@ async function inTraffic(
   const newFailures = withPool.map(([name, { failed = 0 }]) =>
     Math.max(0, failed - (course?.failedBefore.get(name) ?? failed)),
   )
+  const hasFixedPort = spec.hasAutoPort !== true
   const failed = newFailures.reduce((sum, count) => sum + count, 0) || undefined
   return report(
-    { code: 'rollout-done', pool, failed, unfinished: course?.unfinished || undefined, also },
-    { traffic: sumOf(withPool.map(([, answer]) => answer)) },
+    {
+      code: 'rollout-done',
+      pool,
+      failed,
+      unfinished: course?.unfinished || undefined,
+      hasFixedPort,
+      also,
+    },
+    { traffic },
   )
-}
-
-/**
- * Counts all replicas of a host as one. Else their errors would excuse each other.
- * @param reports of each replica. Each has the other replicas among the other servers
- */
-export function trafficOfAll(reports: readonly TrafficReport[]): TrafficReport | undefined {
-  const [first] = reports
-  if (first === undefined) return undefined
-  const { requests, errors5xx } = sumOf(reports)
-  return {
-    requests,
-    errors5xx,
-    otherRequests: Math.max(0, first.requests + first.otherRequests - requests),
-    otherErrors5xx: Math.max(0, first.errors5xx + first.otherErrors5xx - errors5xx),
-  }
 }
 
 function sumOf(answers: readonly TrafficReport[]): TrafficReport {

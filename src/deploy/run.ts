@@ -4,6 +4,8 @@ import {
   type HostOutcome,
   type MissedHost,
   RefusedError,
+  type RequestOf,
+  type RestartBegun,
   type RolloutOutcome,
 } from '../api/index.ts'
 import { type Clock, messageOf, sleep } from '../base/index.ts'
@@ -23,17 +25,18 @@ interface RunDeps {
   readonly save: () => Promise<void>
   /** Plans the same deploy for the ring as it is now. */
   readonly planAgain: () => Promise<DeployPlan>
-  /** Ctrl-C: stops a release. Hosts that have begun finish by themselves, and no other begins. */
+  /** Ctrl-C: stops a release. Replacements that have begun finish by themselves, and no other begins. */
   readonly interrupt: AbortSignal
   /** Like `interrupt`, but a release runs on, and nothing is waited for. */
   readonly agentStop: AbortSignal
 }
 
 const RETRY_MS = 500
+const CANARY_ONLY = 'the deploy was stopped, so at most one replica has the new version'
 
 /**
- * Carries out the plan of one deploy. If a host does not get ready, crashes soon after, or answers many
- * more errors than the others, the remaining hosts keep their version. With `scale`, a host that is lost
+ * Carries out the plan of one deploy. It begins with one replica, the canary. If that does not get ready, crashes
+ * soon after, or answers many more errors than the others, all others keep their version. With `scale`, a host that is lost
  * does not end the deploy: others replace its replicas, and it is outdated when it comes back.
  */
 export class DeployRun {
@@ -90,12 +93,11 @@ export class DeployRun {
   }
 
   async #restartHosts(): Promise<void> {
-    const { record, reporter, save } = this.#deps
+    const { record, save } = this.#deps
     let isProved = false
     while (record.state.unchanged.length > 0) {
       const group = record.state.unchanged.slice(0, isProved ? this.#plan.atOnce : 1)
-      await reporter.report(progressOf(record.state, group))
-      if (this.#signal.aborted || reporter.stoppedBy !== undefined) return
+      if (!(await this.#mayGoOn(group))) return
       this.#markBegun(group)
       await save() // first, so that the next agent calls no host unchanged that has begun
       await Promise.all(group.map(node => this.#deployTo(node, { isWatched: !isProved })))
@@ -104,6 +106,13 @@ export class DeployRun {
       isProved = record.state.hosts.some(canProve)
       if (record.state.unchanged.length === 0) await this.#addReturnedHosts()
     }
+  }
+
+  /** Tells the balancers which hosts are next. Their answer tells whether somebody has stopped the deploy. */
+  async #mayGoOn(group: readonly string[]): Promise<boolean> {
+    const { record, reporter } = this.#deps
+    await reporter.report(progressOf(record.state, group))
+    return !this.#signal.aborted && reporter.stoppedBy === undefined
   }
 
   #markBegun(group: readonly string[]): void {
@@ -120,15 +129,22 @@ export class DeployRun {
     using loss = this.#plan.scaledHosts.includes(node) ? await HostLoss.watch(target) : undefined
     const signal = AbortSignal.any([this.#signal, loss?.signal ?? this.#signal])
     let outcome: RolloutOutcome
-    let hasBegun = false
+    let isOnTrial = false
+    const wait = () =>
+      waitForRollout(target, signal, sentence => record.add({ code: 'host-progress', node, sentence }))
     try {
-      await this.#restart(node, loss)
-      hasBegun = true
-      outcome = await waitForRollout(target, signal, sentence =>
-        record.add({ code: 'host-progress', node, sentence }),
-      )
+      const { stopsFirst, hasRest } = await this.#restart(node, isWatched ? 'canary' : undefined, loss)
+      if (stopsFirst === true) record.add({ code: 'host-stops-first', node })
+      isOnTrial = isWatched
+      outcome = await wait()
       if (isWatched && outcome.state === 'done' && canProve(outcome))
         outcome = await this.#watch(node, outcome, signal)
+      if (hasRest === true && outcome.state === 'done') {
+        if (await this.#mayGoOn([])) {
+          await this.#restart(node, 'rest', loss)
+          outcome = await wait()
+        } else outcome = this.#outcome('failed', 'canary-only', CANARY_ONLY)
+      }
     } catch (failure) {
       if (agentStop.aborted) return // the host may have got the request
       outcome = this.#outcome('failed', 'refused', messageOf(failure))
@@ -136,7 +152,7 @@ export class DeployRun {
     if (loss?.signal.aborted === true) {
       const isOnlyHost = record.state.hosts.length + record.state.unchanged.length === 1
       // A version that is not proved may be what has killed the host.
-      if (!(isWatched && hasBegun) && !isOnlyHost) return this.#drop(node)
+      if (!isOnTrial && !isOnlyHost) return this.#drop(node)
       outcome = this.#outcome('failed', 'lost', 'the host was lost before the new version was proved')
     }
     const ended: HostOutcome = { ...outcome, node }
@@ -151,19 +167,21 @@ export class DeployRun {
     record.add({ code: 'host-lost', node })
   }
 
-  /** A host with `scale` is asked until it answers or is lost. It restarts only once for each number. */
-  async #restart(node: string, loss: HostLoss | undefined): Promise<void> {
+  /** A host with `scale` is asked until it answers or is lost. It restarts only once for each number and part. */
+  async #restart(
+    node: string,
+    part: RequestOf<'POST /v1/restart'>['part'],
+    loss: HostLoss | undefined,
+  ): Promise<RestartBegun> {
     const { socket, clock, record, agentStop } = this.#deps
     const { service, user } = record.state
-    const request = { service, node, user, deploy: loss && this.#number }
+    const request = { service, node, user, part, deploy: loss && this.#number }
     const signal = AbortSignal.any([agentStop, loss?.signal ?? agentStop])
     const untilMs = clock.nowMs() + PATIENCE_MS
     for (let tries = 0; ; tries++) {
       signal.throwIfAborted()
       try {
-        const { stopsFirst } = await apiRequest(socket, 'POST /v1/restart', request, signal)
-        if (stopsFirst === true) record.add({ code: 'host-stops-first', node })
-        return
+        return await apiRequest(socket, 'POST /v1/restart', request, signal)
       } catch (failure) {
         const isOver = loss === undefined || this.#signal.aborted || clock.nowMs() > untilMs
         if (isOver || signal.aborted || !isSilence(failure)) throw failure
@@ -238,7 +256,9 @@ export class DeployRun {
   }
 
   #hasFailedHost(): boolean {
-    return this.#deps.record.state.hosts.some(({ state }) => state === 'failed' || state === 'stuck')
+    return this.#deps.record.state.hosts.some(
+      ({ state, why }) => (state === 'failed' || state === 'stuck') && why.code !== 'canary-only',
+    )
   }
 
   #outcome(state: RolloutOutcome['state'], code: string, sentence: string): RolloutOutcome {

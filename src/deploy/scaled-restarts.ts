@@ -1,4 +1,4 @@
-import type { RolloutReport } from '../api/index.ts'
+import type { RequestOf, RolloutReport } from '../api/index.ts'
 import { messageOf } from '../base/index.ts'
 import { sharesIn } from '../cluster/index.ts'
 import { type Rollout, toSentence } from '../messages/index.ts'
@@ -34,8 +34,8 @@ export class ScaledRestarts {
     this.#deps = deps
   }
 
-  /** Call it with the restart of the replicas. @param deploy undefined: an operator restarts only this host */
-  restart(template: ServiceSpec, deploy: number | undefined): void {
+  /** Call it with the restart of the replicas. Without `deploy`, an operator restarts only this host. */
+  restart(template: ServiceSpec, { deploy }: Pick<RequestOf<'POST /v1/restart'>, 'deploy'>): void {
     const { scheduler } = this.#deps
     scheduler.setDeploying(template.name, deploy !== undefined)
     void this.#renew(template, deploy ?? scheduler.presentDeploy(template.name))

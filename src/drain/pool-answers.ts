@@ -73,6 +73,7 @@ export class PoolAnswers {
       hasPool: found !== undefined && !this.#isStopping,
       isInTraffic: server?.state === 'ready',
       isDrained,
+      isEjected: (server?.reason.code as string | undefined) === 'ejected',
       awaits: phase === 'turn' && server !== undefined ? this.#askForTurn(server, others) : undefined,
       ...(phase === 'in' ? await this.#countTraffic(pool, { ip, port }) : NO_TRAFFIC),
     }

@@ -71,8 +71,15 @@ test('a service also sends its pool to ask for its traffic, or whether it may st
     '["fd00::7",80,"turn","web"]',
   )
   const counts = { requests: 9, errors5xx: 2, otherRequests: 8, otherErrors5xx: 1 }
-  const answer = { hasPool: true, isInTraffic: false, isDrained: true, awaits: 'web-2', ...counts }
-  expectOnWire(POOL_CALL.answer, answer, '{"p":1,"d":1,"w":"web-2","r":9,"e":2,"or":8,"oe":1}')
+  const answer = {
+    hasPool: true,
+    isInTraffic: false,
+    isDrained: true,
+    isEjected: true,
+    awaits: 'web-2',
+    ...counts,
+  }
+  expectOnWire(POOL_CALL.answer, answer, '{"p":1,"d":1,"j":1,"w":"web-2","r":9,"e":2,"or":8,"oe":1}')
 })
 
 test('an operator asks about a server, stores a record, or asks for a page of records', () => {

@@ -58,6 +58,8 @@ export interface PoolAnswer extends TrafficReport {
   readonly isInTraffic: boolean
   /** True if an operator has drained the server. */
   readonly isDrained: boolean
+  /** True if the server is out of traffic because of its answers. */
+  readonly isEjected: boolean
   /** The server that must take traffic again before this one may stop. */
   readonly awaits?: string | undefined
   /** For `in` and `last`: the pool's failed requests since the start of the balancer's agent. */
@@ -164,6 +166,7 @@ export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
     hasPool: ['p', trueOrAbsent],
     isInTraffic: ['t', trueOrAbsent],
     isDrained: ['d', trueOrAbsent],
+    isEjected: ['j', trueOrAbsent],
     awaits: ['w', optional(text())],
     failed: ['f', optional(count())],
     last: ['l', optional(row<LastServerUse>({ patienceMs: count(), open: count(), long: count() }))],

@@ -105,6 +105,9 @@ export type Rollout =
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
   /** An operator has drained the server before. */
+  | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
+  /** The first new replica of a deploy was stopped before it was proved. */
+  | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
   | { readonly code: 'rollout-drained'; readonly member: string }
   /** The pool is undefined if nothing sends requests to the service. */
   | {
@@ -114,6 +117,7 @@ export type Rollout =
       readonly failed?: number | undefined
       /** The old instance's requests that were still open at its stop signal. */
       readonly unfinished?: number | undefined
+      readonly hasFixedPort?: boolean
       readonly also?: CheckLimit | undefined
     }
   | {

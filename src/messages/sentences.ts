@@ -156,8 +156,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'rollout-stopping': 'the old instance finishes its open requests, and stops',
   'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
   'rollout-entering': ({ balancers }) => say`ready; waiting until it is in traffic on ${balancers}`,
-  'rollout-done': ({ pool, unfinished, failed }) =>
-    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access. If the only server starts slowly, set port: auto`}`,
+  'rollout-done': ({ pool, unfinished, failed, hasFixedPort }) =>
+    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
+  'rollout-ejected': ({ balancers }) =>
+    say`the new instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
+  'rollout-canary-gone': ({ problem }) =>
+    say`the first new replica was stopped before it was proved${ifKnown`: ${problem}`}`,
   'rollout-drained': ({ member }) =>
     say`ready, but gets no requests, because it is drained; to undo: muster drain --undo ${member}`,
   'rollout-no-pool': ({ pool }) =>

@@ -121,9 +121,10 @@ export class ReplicaStates {
         .askBalancers(POOL_CALL, request)
         .catch(() => new Map<string, PoolAnswer>())
       const withPool = balancersIn(serf).filter(name => answers.get(name)?.hasPool !== false)
-      const using = withPool.filter(
-        name => answers.get(name)?.isInTraffic || answers.get(name)?.isDrained,
-      )
+      const using = withPool.filter(name => {
+        const { isInTraffic, isDrained, isEjected } = answers.get(name) ?? {}
+        return isInTraffic || isDrained || isEjected
+      })
       // Balancers that do not answer say nothing against the replica.
       const refusing = withPool.filter(name => answers.has(name) && !using.includes(name))
       const isLate = clock.nowMs() - ready.sinceMs >= ALL_BALANCERS_MS

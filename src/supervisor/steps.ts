@@ -16,6 +16,8 @@ export interface ManagedService {
   readonly hasNewConfig: boolean
   /** True if an operator has asked for a new instance. */
   readonly mustRestart: boolean
+  /** A change that does not replace this instance, because another replica tries it first. */
+  readonly deferredSpec?: ServiceSpec | undefined
   /** True for a replica that the ring no longer needs. */
   readonly isSurplus?: boolean
   /** Why the next instance cannot be prepared. Undefined: it can, or nobody has tried. */
@@ -113,10 +115,13 @@ export function nextSteps(
 /** Returns undefined if the instance can keep running. */
 export function differenceFrom(
   wanted: ServiceSpec | undefined,
-  { spec, mustRestart }: Pick<ManagedService, 'spec' | 'mustRestart'>,
+  { spec, mustRestart, deferredSpec }: Pick<ManagedService, 'spec' | 'mustRestart' | 'deferredSpec'>,
 ): Difference | undefined {
   if (wanted === undefined) return 'gone'
-  const isSame = wanted.keepWhenChanged === true || canKeepRunning(spec, wanted)
+  const isSame =
+    wanted.keepWhenChanged === true ||
+    canKeepRunning(spec, wanted) ||
+    (deferredSpec !== undefined && canKeepRunning(deferredSpec, wanted))
   return isSame && !mustRestart ? undefined : 'changed'
 }
 

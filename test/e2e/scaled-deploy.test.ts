@@ -80,6 +80,10 @@ class Ring {
     )
   }
 
+  async untilRunning(number: number): Promise<void> {
+    await until(async () => (await pidsOn(...this.hosts)).length === number)
+  }
+
   async versions(): Promise<string[]> {
     const names = await askMany(this.tier.site)
     return [...new Set(names.map(name => name.replace(/^host-\d-/, '')))]
@@ -222,6 +226,29 @@ test('after a version that answers with errors, the good replicas stay, and a mi
 
   await tier.ask(ring.lb, ...EVERYWHERE, '0')
   await ring.untilServing(3)
+  expect(await ring.versions()).toEqual(['v3'])
+})
+
+test('with all replicas on one host, a bad version replaces only one, also in a second deploy', async () => {
+  await using tier = await Tier.open()
+  const variables = join(tier.directory, 'env')
+  writeFileSync(variables, 'VERSION=v1')
+  const ring = new Ring(tier, 1, { scale: 3, env_file: variables })
+  await ring.untilServing(3)
+  const before = await pidsOn(...ring.hosts)
+  const oldOnes = async () => (await pidsOn(...ring.hosts)).filter(pid => before.includes(pid))
+  ring.putBadVersion()
+  const load = loadOn(tier, { ratePerSecond: 20 })
+  for (const version of ['v2', 'v3']) {
+    writeFileSync(variables, `VERSION=${version}`) // a new variable must not replace the others either
+    await expect(tier.ask(ring.lb, ...EVERYWHERE, '1m')).rejects.toThrow(/host-1 failed: .* error/)
+    await ring.untilRunning(3)
+    expect(await oldOnes()).toHaveLength(2)
+  }
+  await load.stop()
+
+  ring.putVersion('$VERSION')
+  await tier.ask(ring.lb, ...EVERYWHERE, '0')
   expect(await ring.versions()).toEqual(['v3'])
 })
 

@@ -34,9 +34,13 @@ export function manageServices(
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
-      'POST /v1/restart': ({ service, user, deploy }) => {
-        services.restart(service, user, deploy)
-        return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
+      'POST /v1/restart': ({ service, ...request }) => {
+        services.restart(service, request)
+        return {
+          restart: 'begun',
+          ...(services.stopsFirst(service) && { stopsFirst: true }),
+          ...(request.part === 'canary' && services.hasReplicas(service) && { hasRest: true }),
+        }
       },
       'POST /v1/deploy-step': ({ service, deploy, step }) => {
         if (step === 'begun') scheduler.setDeploying(service, true)

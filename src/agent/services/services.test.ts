@@ -36,12 +36,14 @@ let left: number
 /** How often it was asked. */
 let asked: number
 let logged: string[]
+let isEjected: boolean
 
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'services-'))
   left = 0
   asked = 0
   logged = []
+  isEjected = false
 })
 
 afterEach(async () => {
@@ -62,7 +64,8 @@ function cluster(): { serf: Engine; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
   const answerTo = (call: unknown, { phase }: { phase?: string }) => {
     const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
-    if (call === POOL_CALL) return { hasPool: true, isInTraffic: true, isDrained: false, ...none }
+    if (call === POOL_CALL)
+      return { hasPool: true, isInTraffic: !isEjected, isEjected, isDrained: false, ...none }
     if (call !== SERVICE_CALL)
       return { servers: 1, sessions: 0, getsNewClients: true, hasStickyClients: false }
     asked++
@@ -160,6 +163,17 @@ test('a stopping agent logs after a second what it waits for, and how to stop it
   await vi.waitFor(() => expect(logged).toContainEqual(expect.stringMatching(progress)), PATIENT)
   left = 0
   await stopped
+})
+
+test('a canary that a balancer has ejected has failed, although no errors are counted', async () => {
+  const { host: services } = await host(service('w1', 'a'))
+  services.restart('w1', { part: 'canary' })
+  await vi.waitFor(async () => expect((await services.rollout('w1')).state).toBe('done'), PATIENT)
+  isEjected = true
+  expect(await services.rollout('w1')).toMatchObject({
+    state: 'failed',
+    why: { code: 'rollout-ejected' },
+  })
 })
 
 test('a second stop waits for the first one, and kills the services only on request', async () => {

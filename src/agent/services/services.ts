@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { NotFoundError, type PlanReport, type RolloutReport } from '../../api/index.ts'
+import { NotFoundError, type PlanReport, type RequestOf, type RolloutReport } from '../../api/index.ts'
 import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
@@ -25,13 +25,7 @@ import {
 } from '../../cluster/index.ts'
 import type { KeptLines } from '../../logs/index.ts'
 import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
-import {
-  envFileChanges,
-  rolloutOf,
-  ScaledRestarts,
-  trafficOfAll,
-  withCurrentEnvFiles,
-} from '../../deploy/index.ts'
+import { envFileChanges, rolloutOf, ScaledRestarts, withCurrentEnvFiles } from '../../deploy/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
 import type { Overrides } from '../../scaling/index.ts'
 
@@ -118,6 +112,8 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly scheduler: Scheduler
 }
 
+type RestartRequest = Omit<RequestOf<'POST /v1/restart'>, 'service'>
+
 /** The maximum time that a service waits for its turn to stop. It is less than systemd's limit. */
 const TURN_MS = 60_000
 /** A deploy repeats its request if the answer was lost. That must not restart the service again. */
@@ -142,7 +138,9 @@ export class HostServices {
     },
   }
   /** The last restart of each service that a deploy has asked for. */
-  readonly #lastDeploys = new Map<string, { readonly deploy: number; readonly atMs: number }>()
+  readonly #lastDeploys = new Map<string, { readonly request: RestartRequest; readonly atMs: number }>()
+  /** By service: the one replica that has the new version of a deploy, until the others follow. */
+  readonly #canaries = new Map<string, string>()
   readonly #scaledRestarts: ScaledRestarts
   /** Defined as soon as the agent begins to stop. */
   #drainsEndAtMs: number | undefined
@@ -219,7 +217,10 @@ export class HostServices {
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.preview('configuration', next)
-    for (const { name } of changes) this.#deps.supervisor.hurry(name) // they have the old version
+    for (const { name } of changes) {
+      this.#deps.supervisor.hurry(name) // they have the old version
+      this.#canaries.delete(name)
+    }
     this.#scaledRestarts.configure(
       next,
       changes.map(({ name }) => name),
@@ -253,26 +254,60 @@ export class HostServices {
   /**
    * Reads the service's `env_file` again, and begins to replace the running instance. A second call while
    * the service waits for its turn replaces it at once. With `scale`, it also admits an outdated host again.
-   * @param deploy the number of the deploy that asks. @throws NotFoundError, RefusedError
+   * @throws NotFoundError, RefusedError
    */
-  restart(service: string, user = 'operator', deploy?: number): void {
+  restart(service: string, request: RestartRequest = {}): void {
+    const { user = 'operator', deploy, part } = request
     const names = this.#namesOf(service)
     const { supervisor, journal, clock } = this.#deps
     const last = this.#lastDeploys.get(service)
-    if (deploy !== undefined && last?.deploy === deploy && clock.nowMs() < last.atMs + REPEAT_MS) return
-    const wanted = supervisor.wanted('configuration')
-    const isChosen = ({ name }: ServiceSpec) => name === service || names.includes(name)
-    const first = wanted.find(isChosen)
-    if (first?.env_file !== undefined) {
-      const { envFiles = [] } = withCurrentEnvFiles(first)
-      this.#setServices(wanted.map(spec => (isChosen(spec) ? { ...spec, envFiles } : spec)))
+    const isRepeated = last?.request.deploy === deploy && last?.request.part === part
+    if (last !== undefined && isRepeated && clock.nowMs() < last.atMs + REPEAT_MS) return
+    if (part !== 'rest') {
+      this.#readEnvFiles(service)
+      journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
+      this.#forgetDrains()
     }
-    journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
-    this.#forgetDrains()
-    for (const name of names) supervisor.restart(name) // they are replaced one after the other
+    if (part === 'canary') this.#restartCanary(service)
+    else {
+      const proved = part === 'rest' ? this.#canaries.get(service) : undefined
+      this.#canaries.delete(service)
+      for (const name of names) if (name !== proved) supervisor.restart(name) // one after the other
+    }
     const template = this.#templateOf(service)
-    if (template !== undefined) this.#scaledRestarts.restart(template, deploy)
-    if (deploy !== undefined) this.#lastDeploys.set(service, { deploy, atMs: clock.nowMs() })
+    if (template !== undefined) this.#scaledRestarts.restart(template, request)
+    if (deploy !== undefined) this.#lastDeploys.set(service, { request, atMs: clock.nowMs() })
+  }
+
+  /** A new variable replaces no instance by itself, because a deploy begins with only one. */
+  #readEnvFiles(service: string): void {
+    const { supervisor } = this.#deps
+    const instances = this.#instancesOf(service)
+    const wanted = supervisor.wanted('configuration')
+    const isChosen = ({ name }: ServiceSpec) =>
+      name === service || instances.some(instance => instance.name === name)
+    const first = wanted.find(isChosen)
+    if (first?.env_file === undefined) return
+    const { envFiles = [] } = withCurrentEnvFiles(first)
+    this.#setServices(wanted.map(spec => (isChosen(spec) ? { ...spec, envFiles } : spec)))
+    const changing = instances.filter(({ difference }) => difference !== undefined)
+    for (const { name } of instances)
+      if (!changing.some(instance => instance.name === name)) supervisor.deferChange(name)
+  }
+
+  /** Takes the canary of a failed deploy again, so that a second bad version costs no second replica. */
+  #restartCanary(service: string): void {
+    const staying = this.#instancesOf(service).filter(({ isSurplus }) => isSurplus !== true)
+    const names = staying.map(({ name }) => name).sort()
+    const canary = names.find(name => name === this.#canaries.get(service)) ?? names[0]
+    if (canary === undefined) return void this.#canaries.delete(service)
+    this.#canaries.set(service, canary)
+    this.#deps.supervisor.restart(canary)
+  }
+
+  /** True if the service can have other replicas on this host than a canary. */
+  hasReplicas(service: string): boolean {
+    return this.#templateOf(service) !== undefined || this.#namesOf(service).length > 1
   }
 
   /** True if a restart leaves the ring with one replica less for a moment. */
@@ -288,12 +323,20 @@ export class HostServices {
     for (const { name } of configured) supervisor.restart(name)
   }
 
-  /** Tells how far the last change of a service is. @throws NotFoundError */
+  /** Tells how far the last change of a service is. During a canary, tells only about that. @throws NotFoundError */
   async rollout(service: string): Promise<RolloutReport> {
-    const { serf, peers, clock } = this.#deps
+    const { serf, peers, clock, scheduler } = this.#deps
+    const canary = this.#canaries.get(service)
+    if (canary !== undefined && !this.#namesOf(service).includes(canary)) {
+      const problem = scheduler.problems().find(other => other.service === service)?.detail
+      const why = { code: 'rollout-canary-gone', problem } as const
+      return { service, state: 'failed', sentence: toSentence(why), why, output: [] }
+    }
     const ofHost = this.#templateOf(service) && this.#scaledRestarts.rollout(service)
     if (ofHost !== undefined) return ofHost
-    const all = this.#instancesOf(service).filter(({ patience }) => patience?.aborted !== false)
+    const all = this.#instancesOf(service).filter(
+      ({ name, patience }) => patience?.aborted !== false && name === (canary ?? name),
+    )
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)
       const warning = this.#leavingServices.warnings.get(name)
@@ -314,12 +357,9 @@ export class HostServices {
     )
     const reports: [RolloutReport, ...RolloutReport[]] = [await reportOf(first)]
     for (const name of others) if (reports.every(isDone)) reports.push(await reportOf(name))
-    const traffic = reports.every(isDone)
-      ? trafficOfAll(reports.flatMap(report => report.traffic ?? []))
-      : undefined
     const shown =
       reports.find(report => !isDone(report)) ?? reports.find(report => report.traffic) ?? reports[0]
-    return { ...shown, service, traffic }
+    return { ...shown, service }
   }
 
   #templateOf(service: string): ServiceSpec | undefined {

@@ -21,7 +21,7 @@ export function isProgramRole(role: unknown): role is 'metrics' | 'traefik' {
   return role === 'metrics' || role === 'traefik'
 }
 
-/** The longest time for which a deploy watches its first host. */
+/** The longest time for which a deploy watches its first new replica. */
 export const WATCH_MS_MAX = 3_600_000
 
 export const DEPLOY_ENDS = [

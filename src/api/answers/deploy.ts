@@ -20,7 +20,7 @@ export const RolloutReport = z
     why: Why.describe('`sentence` as a code.'),
     output: texts.describe('The last lines of output of an instance that failed.'),
     traffic: TrafficReport.optional().describe(
-      "Requests since HAProxy's last reload, on all balancers. Only if the state is `done`.",
+      "Requests of one new instance since HAProxy's last reload, on all balancers. Only if it is in traffic, or ejected.",
     ),
   })
   .describe(
@@ -45,7 +45,9 @@ export const RestartBegun = z.object({
   stopsFirst: boolean
     .optional()
     .describe('The service has `scale`, but its replica must stop before the new one can start.'),
+  hasRest: boolean.optional().describe('Only the canary is replaced. The part `rest` must follow.'),
 })
+export type RestartBegun = Infer<typeof RestartBegun>
 
 export const StepNoted = z.object({ step: z.literal('noted') })
 

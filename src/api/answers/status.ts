@@ -16,6 +16,7 @@ export const ServiceReport = z.object({
   why: Why.optional().describe('`reason` as a code.'),
   pool: text.optional(),
   port: integer.optional(),
+  hasAutoPort: boolean.optional().describe('True if each instance gets a port of its own.'),
   hasRelease: boolean.optional().describe('True if the service has a command `release`.'),
 })
 export type ServiceReport = Infer<typeof ServiceReport>

@@ -3,13 +3,25 @@ import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 import { findingsIn } from './doctor.ts'
 
-/** Says after a failed restart that users are affected, if one of the service's pools has no server left. */
-export async function warnIfPoolIsEmpty(socket: string, pools: readonly string[]): Promise<void> {
+/**
+ * Says after a failed restart that users are affected, if one of the service's pools has no server left.
+ * @param failed the host and the service whose restart has failed
+ */
+export async function warnIfPoolIsEmpty(
+  socket: string,
+  pools: readonly string[],
+  { node, service }: { readonly node: string | undefined; readonly service: string },
+): Promise<void> {
   const report = await apiRequest(socket, 'GET /v1/why').catch(() => undefined)
   const findings = report === undefined ? [] : findingsIn(report).details
   const empty = findings.find(({ code, about }) => code === 'pool-empty' && pools.includes(about))
   if (empty === undefined) return
-  printMessage(
-    `users are affected: pool ${printable(empty.about)} has no server in traffic. To keep the old version until a new one is ready, set \`port: auto\``,
+  const status = await apiRequest(socket, 'GET /v1/status', { node }).catch(() => undefined)
+  const hasFixedPort = status?.services.some(
+    ({ name, hasAutoPort }) => name === service && !hasAutoPort,
   )
+  const advice = hasFixedPort
+    ? '. To keep the old version until a new one is ready, set `port: auto`'
+    : ''
+  printMessage(`users are affected: pool ${printable(empty.about)} has no server in traffic${advice}`)
 }

@@ -190,6 +190,63 @@ test('restart --everywhere also watches the only host, and fails if the new vers
   expect(history.at(-1)).toContain('failed; 0 of 1 host done; web-1: exit status 1')
 })
 
+/** The only host has several replicas. @returns the parts that it was asked to restart */
+function oneHostWithReplicas(rollout: () => unknown) {
+  const parts: unknown[] = []
+  const script: Script = {
+    'GET /v1/members': () => ({ members: [memberOf('web-1')] }),
+    'POST /v1/restart': (_node, { part }) => ({ restart: 'begun', hasRest: parts.push(part) === 1 }),
+    'GET /v1/rollout': rollout,
+  }
+  return { script, parts }
+}
+
+test('the other replicas of the first host follow a good canary', async () => {
+  const { script, parts } = oneHostWithReplicas(() => READY)
+  const { run } = await standUp(script)
+  expect((await run()).exit).toBe(0)
+  expect(parts).toEqual(['canary', 'rest'])
+})
+
+test('after Ctrl-C in the watch, no other replica of the host follows the canary', async () => {
+  let asked = 0
+  const { script, parts } = oneHostWithReplicas(() => (++asked === 1 ? READY : deferred().promise))
+  const { run, untilTold } = await standUp(script)
+  const command = run()
+  await untilTold('watching it')
+  process.emit('SIGINT')
+  expect((await command).stderr).toContain('at most one replica has the new version')
+  expect(parts).toEqual(['canary'])
+})
+
+test('a canary that fails its few requests is watched until it has five errors', async () => {
+  let errors5xx = 0
+  const { script, parts } = oneHostWithReplicas(() => {
+    const traffic = { requests: errors5xx, errors5xx, otherRequests: 2 * errors5xx, otherErrors5xx: 0 }
+    errors5xx++
+    return { ...READY, traffic }
+  })
+  const { run } = await standUp(script)
+  expect((await run({ watchFor: '2s' })).stderr).toContain('web-1 failed: 5 of 5 requests')
+  expect(parts).toEqual(['canary'])
+})
+
+test.each([true, false])(
+  'only a fixed port gets the advice `port: auto`; it is set: %s',
+  async hasAutoPort => {
+    const { run } = await standUp({
+      'GET /v1/status': () => ({
+        services: [{ name: 'web', state: 'backoff', pool: 'web', hasAutoPort }],
+      }),
+      'GET /v1/rollout': () => ({ ...READY, state: 'failed' }),
+      'GET /v1/why': () => ({ verdict: { code: 'pool-empty', about: 'web' }, also: [] }),
+    })
+    const { stderr } = await run()
+    expect(stderr).toContain('users are affected')
+    expect(stderr.includes('port: auto')).toBe(!hasAutoPort)
+  },
+)
+
 test('a command after the end of a deploy starts a new one, and prints the hosts as JSON', async () => {
   const { run, restarted } = await standUp()
   await run()

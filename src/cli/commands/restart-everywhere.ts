@@ -144,7 +144,8 @@ async function printEnd(socket: string, deploy: DeployReport, isInterrupted: boo
       `no replica of ${printable(service)} runs, so the new version was not tried. The next replica starts with it`,
     )
   if (end === 'failed') {
-    await warnIfPoolIsEmpty(socket, deploy.pools)
+    const node = deploy.hosts.find(({ state }) => state !== 'done')?.node
+    await warnIfPoolIsEmpty(socket, deploy.pools, { node, service })
     printMessage(
       'warning: if the service crashes on a host, or gets another replica, it starts from the files there, which may be the new version',
     )

@@ -19,7 +19,7 @@ export const command: CommandSpec = {
     option('--on <HOST>', 'on another host of the ring'),
     option('--everywhere', 'on all hosts that run the service, one after the other'),
     option('--at-once <COUNT>', 'with --everywhere: this many hosts at a time, after the first'),
-    option('--watch-for <TIME>', 'with --everywhere: watch the first host for this long (10s)'),
+    option('--watch-for <TIME>', 'with --everywhere: watch the first replica for this long (10s)'),
     option('--release', "first run the service's command release, as --everywhere does"),
     option('--no-release', 'with --everywhere: do not run it, for example to go back'),
     option('--stop', 'stop a running --everywhere: the current host finishes, and no other begins'),
@@ -86,6 +86,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   await warnIfPoolIsEmpty(
     socket,
     instances.flatMap(({ pool }) => pool ?? []),
+    { node: options.on, service },
   )
 }
 

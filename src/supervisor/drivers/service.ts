@@ -103,6 +103,7 @@ export class Service implements ManagedService {
   spec: ServiceSpec
   hasNewConfig: boolean
   mustRestart = false
+  deferredSpec: ServiceSpec | undefined
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false

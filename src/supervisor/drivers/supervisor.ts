@@ -316,6 +316,15 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
+   * Lets an instance keep running with its old settings, until a restart or the next change.
+   * Call it directly after `setServices`, without a wait.
+   */
+  deferChange(name: string): void {
+    for (const service of this.#named(name))
+      service.deferredSpec = this.#wanted.get(service.owner)?.find(spec => spec.name === name)
+  }
+
+  /**
    * Starts the command `release` of a service. Its output goes into the service's log.
    * @returns undefined if that command still runs, or if the supervisor is ending
    * @throws StateDirError
