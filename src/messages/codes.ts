@@ -113,6 +113,9 @@ export type Rollout =
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
   /** An operator has drained the server before. */
+  | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
+  /** The first new replica of a deploy was stopped before it was proved. */
+  | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
   | { readonly code: 'rollout-drained'; readonly member: string }
   /** The pool is undefined if nothing sends requests to the service. */
   | {
@@ -122,6 +125,7 @@ export type Rollout =
       readonly failed?: number | undefined
       /** The old instance's requests that were still open at its stop signal. */
       readonly unfinished?: number | undefined
+      readonly hasFixedPort?: boolean
       readonly also?: CheckLimit | undefined
     }
   | {
@@ -324,8 +328,6 @@ export type Warning =
   | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
   /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
   | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
-  /** `muster restart --everywhere` found that the service's version answers with errors. */
-  | { readonly code: 'service-rejected'; readonly service: string }
   /** `place` is a list of a registry. If several services share it, `service` has all their names. */
   | {
       readonly code: 'register-fails'

@@ -112,6 +112,7 @@ export class Service implements ManagedService {
   mustRestart = false
   replaceCause: ReplaceCause | undefined
   replaced: ReplaceCause | undefined
+  deferredSpec: ServiceSpec | undefined
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false
