@@ -73,7 +73,7 @@ export class PoolAnswers {
       hasPool: found !== undefined && !this.#isStopping,
       isInTraffic: server?.state === 'ready',
       isDrained,
-      isEjected: (server?.reason.code as string | undefined) === 'ejected',
+      isEjected: server !== undefined && isFoundBroken(server),
       awaits: phase === 'turn' && server !== undefined ? this.#askForTurn(server, others) : undefined,
       ...(phase === 'in' ? await this.#countTraffic(pool, { ip, port }) : NO_TRAFFIC),
     }
@@ -115,4 +115,9 @@ export class PoolAnswers {
       otherErrors5xx: sum(others, 'errors5xx'),
     }
   }
+}
+
+/** A new server is often silent for seconds, while it loads its code. So a hang counts only when it is confirmed. */
+function isFoundBroken({ state, reason }: ServerStatus): boolean {
+  return reason.code === 'ejected' && (reason.cause === 'failing' || state === 'maint')
 }

@@ -384,8 +384,6 @@ export type Warning =
     }
   /** A pool has `min: 0`, but its requests cannot wait for a start. */
   | { readonly code: 'cannot-hold'; readonly pool: string }
-  /** Replicas have had more requests than workers, and have failed their health checks meanwhile. */
-  | { readonly code: 'checks-overloaded'; readonly pool: string; readonly concurrency: number }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */
   | { readonly code: 'no-requests'; readonly rate: number }
   /** This balancer reaches nobody. Without `isLinkDown`, no server and no other balancer answers. */

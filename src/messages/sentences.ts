@@ -310,8 +310,6 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     first === undefined
       ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
       : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
-  'checks-overloaded': ({ pool, concurrency }) =>
-    say`replicas of pool ${pool} have failed their health checks while they were full, so the others got even more. A check may wait behind the requests. Write balancer.pools.${pool}.max_connections: ${concurrency}, so that requests wait in the balancer`,
   'cannot-hold': ({ pool }) =>
     say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
   'cut-off': ({ isLinkDown }) =>

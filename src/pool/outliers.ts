@@ -1,6 +1,6 @@
 /**
  * Outlier detection: judges the servers of a pool by their answers, and compares each with the others.
- * The idea and the words are Envoy's. docs/decisions/0050 says where Muster differs.
+ * The idea and the words are Envoy's. docs/decisions/0046 says where Muster differs.
  */
 import { sumOf } from '../base/index.ts'
 

@@ -15,8 +15,6 @@ const USAGE_SECONDS_MAX = 5
 const ASK_SECONDS = { busy: 2, quiet: 30 }
 /** The traffic counts as over after this time. */
 const QUIET_SECONDS = 10
-/** A warning about an overload stays this long, so that somebody sees it. */
-const WARNING_SECONDS = 600
 /** A host is busy if its replicas wait for a processor for this share of their time. */
 const BUSY_WAIT_SHARE = 0.25
 
@@ -37,8 +35,6 @@ export class PoolScaler {
   #known: ReadonlySet<string> = new Set()
   /** The end of the last sleep. Undefined as soon as a server is up. */
   #wokenAt: number | undefined
-  /** The last time when checks failed while the replicas had more requests than workers. */
-  #checksOverloadedAt = Number.NEGATIVE_INFINITY
 
   constructor(pool: ScaledPool) {
     this.pool = pool
@@ -71,15 +67,7 @@ export class PoolScaler {
     const { name: pool, min, max, conflict } = this.pool
     const hold =
       min === 0 && max > 0 && holdMs === 0 ? ({ code: 'cannot-hold', pool } as const) : undefined
-    const concurrency = this.concurrency()
-    const isRecent =
-      this.#seconds - this.#checksOverloadedAt < WARNING_SECONDS &&
-      this.pool.settings.max_connections === null
-    const checks =
-      isRecent && concurrency !== undefined
-        ? ({ code: 'checks-overloaded', pool, concurrency: Math.ceil(concurrency) } as const)
-        : undefined
-    return [conflict, hold, checks].filter(warning => warning !== undefined)
+    return [conflict, hold].filter(warning => warning !== undefined)
   }
 
   /**
@@ -133,7 +121,6 @@ export class PoolScaler {
     this.#seconds++
     const ready = Math.max(own.ready, state.running ?? 0)
     const counts = this.#withOthers(own)
-    if (ready > own.ready && own.excess > ready) this.#checksOverloadedAt = this.#seconds
     if (isUsed(counts)) this.#usedAt = this.#seconds
     if (counts.inFlight > ready) this.#isCrowded = true
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false

@@ -221,7 +221,7 @@ export class Scaling {
   }
 }
 
-/** Counts the servers that run. In an overload, health checks wait behind the requests, and fail. */
+/** Counts the servers that run. In an overload, a server's backlog of connections can overflow, so that its checks fail. */
 function runningIn(servers: readonly ServerStatus[]): number {
   const isOverloaded = ({ liveness, reason }: ServerStatus) =>
     liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'held-out')

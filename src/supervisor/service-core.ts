@@ -239,7 +239,9 @@ export class ServiceCore {
     if (isDue(this.#signalAtMs, nowMs)) return this.#signal(nowMs)
     if (isDue(this.#killAtMs, nowMs)) {
       this.#killAtMs = undefined
-      if (this.#stopTimeoutMs > 0)
+      // More time would not have helped a process that hangs.
+      const isHung = this.#reason?.code === 'being-replaced' && this.#reason.cause.code === 'hung'
+      if (this.#stopTimeoutMs > 0 && !isHung)
         this.#overdue = { code: 'stop-timeout', timeoutMs: this.#stopTimeoutMs }
       return [{ kind: 'signal', signal: 'SIGKILL', to: 'all' }]
     }

@@ -1,5 +1,4 @@
 /** A server is judged by its answers: one that hangs or fails is replaced, and one that is only busy stays. */
-// @module-tag long
 import { request } from 'node:http'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -95,8 +94,8 @@ test.concurrent('servers whose HTTP checks wait behind a surge stay in traffic',
   await untilServing(lb, 2)
   const answers = await Promise.all(Array.from({ length: 120 }, () => get(tier.site)))
   expect(answers.filter(({ status }) => status !== 200)).toEqual([])
-  const page = await apiRequest(lb.socket, 'GET /v1/history', { kind: ['check'] })
-  expect('records' in page && page.records.filter(record => record['after'] === 'down')).toEqual([])
+  const checks = await apiRequest(lb.socket, 'GET /v1/history', { kind: ['check'] })
+  expect(JSON.stringify(checks)).not.toContain('"after":"down"')
 })
 
 test.concurrent('with `concurrency`, requests wait in the balancer, and streams take no slot', async () => {

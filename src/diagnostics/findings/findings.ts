@@ -238,12 +238,7 @@ function nameIn(warning: Warning): string | undefined {
     return warning.pool
   if ('list' in warning) return warning.pool
   if ('sink' in warning) return warning.sink
-  if (
-    warning.code === 'scale-conflict' ||
-    warning.code === 'cannot-hold' ||
-    warning.code === 'checks-overloaded'
-  )
-    return warning.pool
+  if (warning.code === 'scale-conflict' || warning.code === 'cannot-hold') return warning.pool
   if (warning.code === 'other-balancer' || warning.code === 'certificate-stale') return warning.balancer
   if (warning.code === 'clock-differs') return warning.ahead
   if (warning.code === 'name-claimed') return warning.name

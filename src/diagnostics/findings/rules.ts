@@ -344,7 +344,6 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['answer-timed-out', hasWarning('answer-timed-out')],
   ['answer-refused', hasWarning('answer-refused')],
   ['scale-conflict', hasWarning('scale-conflict')],
-  ['checks-overloaded', hasWarning('checks-overloaded')],
   ['cannot-hold', hasWarning('cannot-hold')],
   ['stop-killed', hasWarning('stop-killed')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],

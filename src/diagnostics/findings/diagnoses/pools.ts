@@ -101,7 +101,6 @@ export const POOL_DIAGNOSES = {
   'answer-timed-out': { severity: 'wished', sentence: warningSentence },
   'answer-refused': { severity: 'wished', sentence: warningSentence },
   'scale-conflict': { severity: 'wished', isNotice: true, sentence: warningSentence },
-  'checks-overloaded': { severity: 'wished', isNotice: true, sentence: warningSentence },
   'cannot-hold': { severity: 'wished', isNotice: true, sentence: warningSentence },
   'unlisted-proxy': { severity: 'wished', sentence: warningSentence },
 } satisfies Record<string, Diagnosis>
