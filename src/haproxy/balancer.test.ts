@@ -6,7 +6,8 @@ import { basename, join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock, systemRandom } from '../base/index.ts'
 import type { Balancer } from './balancer.ts'
-import type { BalancerConfig } from './config/config.ts'
+import { type BalancerConfig, socketPaths } from './config/config.ts'
+import { serverCounters } from './drivers/queries.ts'
 import type { FrontendSettings } from './config/schema.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import type { WantedServer } from '../pool/index.ts'
@@ -545,7 +546,7 @@ test('if HAProxy is missing or too old, the error says so, and nothing is starte
 })
 
 test('when a server dies, its GET requests are sent again, but not its POST requests, and the status counts them until a reload', async () => {
-  const { start, port } = await rig()
+  const { start, port, config } = await rig()
   const balancer = await start()
   const a = await web('127.0.21.2')
   const b = await web('127.0.21.3')
@@ -566,7 +567,10 @@ test('when a server dies, its GET requests are sent again, but not its POST requ
   expect((await get(port, 'GET')).body).toBe('good')
   expect(seen).toEqual(['GET', 'GET'])
   const retries = () => balancer.status().pools[0]?.retries
-  await until(() => retries() === 1)
+  const { servers } = await serverCounters(socketPaths(config), systemClock, () => undefined)
+  const traffic = servers.map(server => ({ ...server, pool: 'web', backends: [] }))
+  balancer.addSample({ spanMs: 1_000, servers: traffic, pools: new Map() })
+  expect(retries()).toBe(1)
   await balancer.apply(undefined, { actor: 'a test', causes: [], reload: true })
   expect(retries()).toBe(0)
 })

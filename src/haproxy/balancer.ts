@@ -242,6 +242,10 @@ export class Balancer implements AsyncDisposable {
     if (this.#parts.reconciler.sample(sample)) this.wake()
   }
 
+  hasOutliers(): boolean {
+    return this.#parts.reconciler.decisions.guards.some(({ guard }) => guard === 'outlier')
+  }
+
   /** Tells what outlier detection knows about a server. @param endpoint `ip:port` */
   outlierStatus(
     pool: string,

@@ -41,7 +41,8 @@ const OTHER_KEY =
 const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
-const OUTLIER_FAULTS = { hung: 'holds requests and answers none', failing: 'answers with errors' }
+const outlierFault = (cause: unknown) =>
+  cause === 'hung' ? 'holds requests and answers none' : 'answers with errors'
 
 /** Explains the states of servers and services, refused drains, and warnings. */
 export const REASONS: Sentences<CodedMessage, 'code'> = {
@@ -54,7 +55,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   unchecked: 'alive, waits for its first good check',
   unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
   'held-out': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
-  ejected: ({ cause }) => say`it ${OUTLIER_FAULTS[cause]}, while others answer`,
+  ejected: ({ cause }) => say`it ${outlierFault(cause)}, while others answer`,
   outdated: 'its host has missed a deploy; muster restart there admits it again',
   'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
   disabled: ({ place }) =>
@@ -401,7 +402,7 @@ export const GUARDS: Sentences<GuardReport, 'guard'> = {
     const traffic = isEjected
       ? say`it gets no new requests in pool ${pool}`
       : say`it stays in pool ${pool}, because no other server does better, or too many are out`
-    return say`${server} ${OUTLIER_FAULTS[cause]}: ${traffic}${isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
+    return say`${server} ${outlierFault(cause)}: ${traffic}${isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
   },
   'slow server': ({ server, pool, share: part }) =>
     say`${server} answers much slower than the others of pool ${pool}: it gets only ${share(part)} of its normal traffic`,

@@ -22,6 +22,7 @@ interface NewsDeps {
   readonly peers: Pick<PeerQueries, 'answer'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly pools: () => Pools
+  readonly hasOutliers: () => boolean
   /** @param endpoint `ip:port` */
   readonly opinionOf: (pool: string, endpoint: string) => Opinion
   readonly drains: () => readonly DrainRecord[]
@@ -38,7 +39,12 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
   const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
   scope.defer(peers.answer(IN_TRAFFIC_CALL, pool => Promise.resolve(inTrafficText(serversOf(pool)))))
   scope.defer(
-    peers.answer(OPINION_CALL, ({ pool, endpoint }) => Promise.resolve(opinionOf(pool, endpoint))),
+    peers.answer(OPINION_CALL, ({ pool, host, port }) => {
+      const server = serversOf(pool).find(
+        server => !isListed(server) && memberOf(server) === host && server.port === port,
+      )
+      return Promise.resolve(opinionOf(pool, server === undefined ? '' : formatAddress(server)))
+    }),
   )
   const announce = () => {
     const scaledPools = new Map(
@@ -47,7 +53,7 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
         return shares.length === 0 ? [] : [[name, shares.map(({ pool }) => pool)] as const]
       }),
     )
-    const all = pools()
+    const all = scaledPools.size > 0 || deps.hasOutliers() ? pools() : [] // a large pool takes time
     const outliers = all.flatMap(({ name, servers }) =>
       servers
         .filter(

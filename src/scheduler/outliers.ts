@@ -1,5 +1,5 @@
 /** Balancers find the servers that hang or fail. The hosts of these servers replace them. */
-import { type Clock, formatAddress, type Scope, sleep } from '../base/index.ts'
+import { type Clock, type Scope, sleep } from '../base/index.ts'
 import { balancerViewIn, type Call, type PeerQueries } from '../cluster/index.ts'
 import { count, jsonObject, oneOf, optional, row, text, trueOrAbsent } from '../codec/index.ts'
 import { OUTLIER_CAUSES, type Outlier } from '../pool/index.ts'
@@ -18,10 +18,10 @@ export interface Opinion {
   readonly timeoutMs: number
 }
 
-/** Asks the balancers about a server. `endpoint` is `ip:port`. */
-export const OPINION_CALL: Call<{ pool: string; endpoint: string }, Opinion> = {
+/** Asks the balancers about a server of a member. */
+export const OPINION_CALL: Call<{ pool: string; host: string; port: number }, Opinion> = {
   name: 'outlier',
-  request: row({ pool: text(), endpoint: text() }),
+  request: row({ pool: text(), host: text(), port: count() }),
   answer: jsonObject<Opinion>({
     cause: ['c', optional(oneOf(OUTLIER_CAUSES))],
     isEjected: ['e', trueOrAbsent],
@@ -98,8 +98,8 @@ function namedInstances({ serf, supervisor }: OutlierDeps): ServiceStatus[] {
 async function replaceIfConfirmed({ state, instance, endpoint }: ServiceStatus, deps: OutlierDeps) {
   const { serf, peers, supervisor } = deps
   if (state !== 'ready' || instance === undefined || endpoint === undefined) return
-  const address = formatAddress({ ip: instance.ip ?? serf.local().ip, port: endpoint.port })
-  const opinions = await peers.askBalancers(OPINION_CALL, { pool: endpoint.pool, endpoint: address })
+  const { pool, port } = endpoint
+  const opinions = await peers.askBalancers(OPINION_CALL, { pool, host: serf.local().name, port })
   const { cause, isEjected, timeoutMs = 0 } = confirmedIn([...opinions.values()]) ?? {}
   if (cause === undefined) return
   // If no other server does better, the cause may be a database. Then the process still answers its `ready` page.

@@ -36,7 +36,7 @@ const OWN = [
   'old_workers.max',
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',
-  'pools.<name>.outliers',
+  'pools.<name>.check.timeout',
   'pools.<name>.scale.min',
   'pools.<name>.scale.max',
   'pools.<name>.scale.down_after',

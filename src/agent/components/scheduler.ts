@@ -52,6 +52,7 @@ export function reportLostHosts(node: NewNode, balancing: Balancing | undefined)
     {
       ...node,
       opinionOf,
+      hasOutliers: () => balancer.hasOutliers(),
       pools: () => balancer.status().pools,
       drains: () => drains.active(),
       onChange,

@@ -109,7 +109,9 @@ test('a plan changes nothing, and apply then does exactly what it says', async (
   const outlook = await balancer.plan(next)
   expect(outlook).toMatchObject({
     method: 'reload',
-    reasons: ['web', 'web.unsafe'].map(name => `backend ${name}: timeout server changed`),
+    reasons: ['web', 'web.unsafe'].map(
+      name => `backend ${name}: timeout server, timeout queue changed`,
+    ),
   })
   expect(await readFile(made.config.configPath, 'utf8')).toBe(outlook.before)
   const receipt = await balancer.apply(next, { ...ORDER, expected: outlook.id })

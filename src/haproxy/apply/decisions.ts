@@ -307,13 +307,14 @@ export class Decisions {
 
   #reportGuards(servers: readonly Readonly<Server>[]): void {
     const acting = this.table.guards.reports(servers)
-    for (const change of guardChanges(this.guards, acting)) {
+    const changes = guardChanges(this.guards, acting)
+    this.guards = acting
+    for (const change of changes) {
       const { isActing, ...what } = change
       const sentence = isActing ? 'a guard begins to act' : 'a guard stops acting'
       this.#deps.log.warn({ guard: change.guard, pool: change.pool, what }, sentence)
       this.guardListeners.notify(change)
     }
-    this.guards = acting
   }
 
   /** Probes new servers, and those of failed members if HAProxy does not check them. */

@@ -100,10 +100,8 @@ export function livenessProbeOf({ check }: PoolSettings, { ip, port }: Address):
 }
 
 /** Returns how long HAProxy waits for the answer to a check. Outlier detection tells a busy server from a hung one. */
-export function checkTimeoutOf({ check, mode, outliers, timeouts }: PoolSettings): number {
-  return mode === 'http' && outliers
-    ? Math.max(check.timeout, Math.min(LATE_CHECK_MS, timeouts.server))
-    : check.timeout
+export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number {
+  return mode === 'http' && outliers ? Math.max(check.timeout, LATE_CHECK_MS) : check.timeout
 }
 
 /** A check waits behind the requests of a busy server. After this time, visitors have left, too. */

@@ -144,7 +144,7 @@ test('a template finds every setting of a pool under its name in muster.yaml', a
   const sites = { ...config, pools }
   const source = `{{#each pools}}{{name}} {{settings.slow_start}} {{settings.timeouts.queue}} {{settings.sticky.header}};{{/each}}`
   const render = await compileTemplate(source, 'my.hbs', sites)
-  expect(render(templateData(sites, [], new Map(), 1))).toBe('web 5000 7000 X-User;api 0 5000 ;\n')
+  expect(render(templateData(sites, [], new Map(), 1))).toBe('web 5000 7000 X-User;api 0 30000 ;\n')
   for (const name of Object.keys(pools['web'] ?? {}))
     await compileTemplate(`{{#each pools}}{{#if settings.${name}}}x{{/if}}{{/each}}`, 'my.hbs', sites)
   await expect(
