@@ -2,11 +2,11 @@
 import type { ServiceSpec } from './spec.ts'
 
 /**
- * - `urgent`: the replica fails, or has an old version. It has `stop.drain` and `stop.timeout`.
+ * - `failed`: the replica hangs, or keeps failing. `urgent`: it has an old version. Both have `stop.drain` and `stop.timeout`.
  * - `patient`: an operator empties its host. Open requests are waited for.
  * - `unasked`: Muster evens out the hosts, or the number has fallen. Jobs and sticky clients are waited for, too.
  */
-export type Urgency = 'urgent' | 'patient' | 'unasked'
+export type Urgency = 'failed' | 'urgent' | 'patient' | 'unasked'
 
 const HOUR_MS = 3_600_000
 /** The longest drains. A silent WebSocket lasts an hour, and a sticky client may click for a working day. */

@@ -146,3 +146,13 @@ test('an adopted service with another specification stays ready, because the new
   expect(kinds(core.adopted(0, true, true))).toEqual([])
   expect([core.state, core.nextTickMs()]).toEqual(['ready', undefined])
 })
+
+test('the kill of a hung service does not blame stop.timeout', () => {
+  const core = coreOf({ stop })
+  core.start()
+  core.spawned(0)
+  core.stop(0, { mayHang: true })
+  core.tick(stop.timeout)
+  core.exited({ code: 'killed', signal: 'SIGKILL' }, stop.timeout)
+  expect(core.reason).toEqual({ code: 'killed', signal: 'SIGKILL' })
+})

@@ -30,6 +30,8 @@ interface StopOptions {
   readonly timeoutMs?: number | undefined
   /** Default: the settings that the service was started with. */
   readonly settings?: ServiceSpec['stop']
+  /** True if a kill would not show that `stop.timeout` is too short. Default false. */
+  readonly mayHang?: boolean
 }
 
 /** The first pause between probes. Each pause is a quarter longer than the previous one. */
@@ -66,6 +68,7 @@ export class ServiceCore {
   #stopSignal: NodeJS.Signals = 'SIGTERM'
   #stopTo: 'main' | 'all' = 'main'
   #stopTimeoutMs = 0
+  #mayHang = false
   /** Set when the time for a stop is over. A kill that an operator has forced does not count. */
   #overdue: ServiceReason | undefined
   #probePauseMs = PROBE_PAUSE_MS_MIN
@@ -194,7 +197,12 @@ export class ServiceCore {
   /** A second call without `drain` ends the drain, and can shorten the timeout. */
   stop(
     nowMs: number,
-    { drain = false, settings = this.#spec.stop, timeoutMs = settings.timeout }: StopOptions = {},
+    {
+      drain = false,
+      settings = this.#spec.stop,
+      timeoutMs = settings.timeout,
+      mayHang = false,
+    }: StopOptions = {},
     reason: ServiceReason = { code: 'asked-to-stop' },
   ): ServiceEffect[] {
     this.#missedReadyDeadline = false
@@ -205,6 +213,7 @@ export class ServiceCore {
     this.#stopSignal = settings.signal
     this.#stopTo = settings.to ?? 'main'
     this.#stopTimeoutMs = timeoutMs
+    this.#mayHang = mayHang
     const report = this.#enter('stopping', reason)
     if (!this.#isRunning) return report // the start is not complete; `spawned` will send the signal
     if (!drain) return [...report, ...this.#signal(nowMs)]
@@ -239,7 +248,7 @@ export class ServiceCore {
     if (isDue(this.#signalAtMs, nowMs)) return this.#signal(nowMs)
     if (isDue(this.#killAtMs, nowMs)) {
       this.#killAtMs = undefined
-      if (this.#stopTimeoutMs > 0)
+      if (this.#stopTimeoutMs > 0 && !this.#mayHang)
         this.#overdue = { code: 'stop-timeout', timeoutMs: this.#stopTimeoutMs }
       return [{ kind: 'signal', signal: 'SIGKILL', to: 'all' }]
     }

@@ -133,6 +133,8 @@ export class Service implements ManagedService {
   #turn: AbortController | undefined
   #patience: AbortController | undefined
   #isUnasked = false
+  /** True for a replica that stops because it hangs, or keeps failing. */
+  #hasFailed = false
   #probeAbort = new AbortController()
   #listening:
     | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
@@ -228,6 +230,7 @@ export class Service implements ManagedService {
   /** Makes the supervisor replace the instance, because it is not well. */
   replace(cause: ReplaceCause): void {
     if (isBroken(cause)) this.#turn?.abort()
+    this.hurry()
     this.replaceCause = cause
     this.#saveRecord()
     this.#deps.onChange(this.status)
@@ -235,7 +238,9 @@ export class Service implements ManagedService {
 
   /** The ring has enough other replicas, so this one waits for no turn. */
   markSurplus(urgency: Urgency): void {
-    if (urgency !== 'urgent' && !this.mustRestart && !this.isSurplus) {
+    const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
+    this.#hasFailed ||= urgency === 'failed'
+    if (mayWait && (urgency === 'patient' || urgency === 'unasked')) {
       this.#patience = new AbortController()
       this.#isUnasked = urgency === 'unasked'
     }
@@ -287,7 +292,12 @@ export class Service implements ManagedService {
     const cause = this.replaceCause
     const usual = this.#patience ? patientStopOf(this.spec, this.#isUnasked) : this.spec.stop
     const settings = isBroken(cause) ? { ...this.spec.stop, drain: cause.drainMs } : usual
-    const options = { drain: drainer !== undefined, timeoutMs, settings }
+    const options = {
+      drain: drainer !== undefined,
+      timeoutMs,
+      settings,
+      mayHang: this.#hasFailed || isBroken(cause),
+    }
     this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
 
