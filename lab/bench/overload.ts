@@ -154,7 +154,7 @@ class Visitors {
   async send(
     perSecond: number,
     forMs: number,
-    isEnough = (_: readonly Visit[]) => false,
+    isEnough: (visits: readonly Visit[]) => boolean = () => false,
   ): Promise<Visit[]> {
     const startMs = performance.now()
     const visits: Visit[] = []
