@@ -103,6 +103,8 @@ export interface BalancerStatus {
     readonly waiting: number
     /** How long a request may wait for a server (`hold.time`), ms. 0: requests do not wait. */
     readonly holdMs: number
+    /** True while requests wait longer than that, because the first server is starting. */
+    readonly isStarting?: boolean
     /** The answer that the pool's `tcp-check` expects. */
     readonly expects: string | undefined
   }[]
@@ -487,6 +489,7 @@ export class Balancer implements AsyncDisposable {
         isDisabled: reconciler.layout.staticServers()?.areDisabled(name),
         retries: reconciler.decisions.retries.get(name) ?? 0,
         waiting: requestQueue.countWaiting(name),
+        ...(requestQueue.isStarting(name) && { isStarting: true }),
         ...this.#poolInFile(name),
       })),
       reloads: reconciler.reloadCount,

@@ -92,10 +92,11 @@ async function wakeSlowly(tier: Tier) {
   const gate = join(tier.directory, 'gate')
   const command = `until [ -s ${gate} ]; do sleep 0.1; done; . ${gate}; exec ${process.execPath} ${tier.webapp}`
   const web = { check: PATIENT_CHECK, hold: { time: '4s' }, timeouts: { server: '6s' } }
-  await startSleeping(tier, web, {}, command)
+  const { balancer } = await startSleeping(tier, web, {}, command)
   const requests = [{}, { method: 'POST', body: 'x' }, { method: 'POST', body: 'x'.repeat(20_000) }]
   const answers = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))
   expect(await Promise.race([answers, sleep(7_000, 'waiting')])).toBe('waiting')
+  expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('requests wait up to')
   return { answers, gate }
 }
 

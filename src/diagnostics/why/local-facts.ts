@@ -142,7 +142,7 @@ function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
     servers.filter(({ name }) => !backups.has(`${pool}/${name}`))
   return balancer
     .status()
-    .pools.map(({ name, servers, staticServers, holdMs, expects, isDisabled }) => ({
+    .pools.map(({ name, servers, staticServers, holdMs, isStarting, expects, isDisabled }) => ({
       balancer: serf.local().name,
       name,
       ready: [...servers, ...withoutBackups(name, staticServers)].filter(
@@ -150,7 +150,7 @@ function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
       ).length,
       servers: servers.length + withoutBackups(name, staticServers).length,
       minServers: settings[name]?.min_servers ?? 1,
-      holdMs: holdMs === 0 ? undefined : holdMs,
+      holdMs: holdMs === 0 || isStarting === true ? undefined : holdMs,
       expects,
       isDisabled: (isDisabled && servers.length === 0) || undefined,
     }))

@@ -166,6 +166,10 @@ export class RequestQueue {
     this.#shared.startingPools = pools
   }
 
+  isStarting(pool: string): boolean {
+    return this.#shared.startingPools.has(pool)
+  }
+
   /** Opens these pools' sockets, and closes all others. Logs an error if one does not open. */
   async setPools(pools: readonly QueuedPool[]): Promise<void> {
     const paths = new Set(pools.map(({ path }) => path))
