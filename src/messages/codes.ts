@@ -113,6 +113,9 @@ export type Rollout =
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
   /** An operator has drained the server before. */
+  | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
+  /** The first new replica of a deploy was stopped before it was proved. */
+  | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
   | { readonly code: 'rollout-drained'; readonly member: string }
   /** The pool is undefined if nothing sends requests to the service. */
   | {
@@ -122,6 +125,7 @@ export type Rollout =
       readonly failed?: number | undefined
       /** The old instance's requests that were still open at its stop signal. */
       readonly unfinished?: number | undefined
+      readonly hasFixedPort?: boolean
       readonly also?: CheckLimit | undefined
     }
   | {
@@ -192,6 +196,8 @@ export type ContainerReason =
   | {
       readonly code: 'container-unchecked' | 'container-unhealthy' | 'container-check-broken'
       readonly output?: string | undefined
+      /** True if the container's port has answered Muster's own probe. */
+      readonly isAnswering?: boolean | undefined
     }
   | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
   /** Its labels name `port`, which is the host's side of `innerPort`. */
@@ -322,8 +328,6 @@ export type Warning =
   | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
   /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
   | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
-  /** `muster restart --everywhere` found that the service's version answers with errors. */
-  | { readonly code: 'service-rejected'; readonly service: string }
   /** `place` is a list of a registry. If several services share it, `service` has all their names. */
   | {
       readonly code: 'register-fails'
@@ -380,8 +384,6 @@ export type Warning =
     }
   /** A pool has `min: 0`, but its requests cannot wait for a start. */
   | { readonly code: 'cannot-hold'; readonly pool: string }
-  /** Replicas have had more requests than workers, and have failed their health checks meanwhile. */
-  | { readonly code: 'checks-overloaded'; readonly pool: string; readonly concurrency: number }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */
   | { readonly code: 'no-requests'; readonly rate: number }
   /** This balancer reaches nobody. Without `isLinkDown`, no server and no other balancer answers. */

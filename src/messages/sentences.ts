@@ -41,6 +41,8 @@ const OTHER_KEY =
 const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
+const OUTLIER_FAULTS = { hung: 'holds requests and answers none', failing: 'answers with errors' }
+
 /** Explains the states of servers and services, refused drains, and warnings. */
 export const REASONS: Sentences<CodedMessage, 'code'> = {
   ...ADDRESS_SENTENCES,
@@ -52,6 +54,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   unchecked: 'alive, waits for its first good check',
   unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
   'held-out': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
+  ejected: ({ cause }) => say`it ${OUTLIER_FAULTS[cause]}, while others answer`,
   outdated: 'its host has missed a deploy; muster restart there admits it again',
   'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
   disabled: ({ place }) =>
@@ -162,8 +165,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'rollout-stopping': 'the old instance finishes its open requests, and stops',
   'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
   'rollout-entering': ({ balancers }) => say`ready; waiting until it is in traffic on ${balancers}`,
-  'rollout-done': ({ pool, unfinished, failed }) =>
-    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access. If the only server starts slowly, set port: auto`}`,
+  'rollout-done': ({ pool, unfinished, failed, hasFixedPort }) =>
+    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
+  'rollout-ejected': ({ balancers }) =>
+    say`the new instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
+  'rollout-canary-gone': ({ problem }) =>
+    say`the first new replica was stopped before it was proved${ifKnown`: ${problem}`}`,
   'rollout-drained': ({ member }) =>
     say`ready, but gets no requests, because it is drained; to undo: muster drain --undo ${member}`,
   'rollout-no-pool': ({ pool }) =>
@@ -201,8 +208,6 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     'it was ready on its host, but the balancers got no good answer from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
   'register-fails': ({ service, place, problem, forMs }) =>
     say`for ${age(forMs)}, this host cannot keep ${service} up to date in ${place}: ${problem}. Services run, start and stop anyway, and the agent keeps trying`,
-  'service-rejected': ({ service }) =>
-    say`${service} gets no requests until its next restart, because its version answered with errors`,
   'change-waits': ({ outdated, unready }) =>
     say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run muster restart ${unready?.[0]?.name}, or apply another configuration`,
   'rolled-back': ({ generation }) =>
@@ -305,8 +310,6 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     first === undefined
       ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
       : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
-  'checks-overloaded': ({ pool, concurrency }) =>
-    say`replicas of pool ${pool} have failed their health checks while they were full, so the others got even more. A check may wait behind the requests. Write balancer.pools.${pool}.max_connections: ${concurrency}, so that requests wait in the balancer`,
   'cannot-hold': ({ pool }) =>
     say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
   'cut-off': ({ isLinkDown }) =>
@@ -394,6 +397,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
 /** Explains what a guard of a pool does now. */
 export const GUARDS: Sentences<GuardReport, 'guard'> = {
   flapping: ({ server, forMs }) => say`${server} failed too often; traffic resumes in ${age(forMs)}`,
+  outlier: ({ server, pool, cause, isEjected, isConfirmed }) => {
+    const traffic = isEjected
+      ? say`it gets no new requests in pool ${pool}`
+      : say`it stays in pool ${pool}, because no other server does better, or too many are out`
+    return say`${server} ${OUTLIER_FAULTS[cause]}: ${traffic}${isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
+  },
   'slow server': ({ server, pool, share: part }) =>
     say`${server} answers much slower than the others of pool ${pool}: it gets only ${share(part)} of its normal traffic`,
   'mass disappearance': ({ failed, of, pool }) =>

@@ -19,6 +19,8 @@ export interface ManagedService {
   readonly mustRestart: boolean
   /** Set if the instance is replaced because it is not well. */
   readonly replaceCause?: ReplaceCause | undefined
+  /** A change that does not replace this instance, because another replica tries it first. */
+  readonly deferredSpec?: ServiceSpec | undefined
   /** True for a replica that the ring no longer needs. */
   readonly isSurplus?: boolean
   /** Why the next instance cannot be prepared. Undefined: it can, or nobody has tried. */
@@ -120,10 +122,14 @@ export function nextSteps(
 /** Returns undefined if the instance can keep running. */
 export function differenceFrom(
   wanted: ServiceSpec | undefined,
-  { spec, mustRestart, replaceCause }: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause'>,
+  service: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause' | 'deferredSpec'>,
 ): Difference | undefined {
   if (wanted === undefined) return 'gone'
-  const isSame = wanted.keepWhenChanged === true || canKeepRunning(spec, wanted)
+  const { spec, mustRestart, replaceCause, deferredSpec } = service
+  const isSame =
+    wanted.keepWhenChanged === true ||
+    canKeepRunning(spec, wanted) ||
+    (deferredSpec !== undefined && canKeepRunning(deferredSpec, wanted))
   return isSame && !mustRestart && replaceCause === undefined ? undefined : 'changed'
 }
 

@@ -140,7 +140,10 @@ const standsBy = ({ server }: Case) => ['list-new', 'backup', 'disabled'].includ
 const isLostByList = ({ server }: Case) =>
   ['list-lost-down', 'list-unknown-down'].includes(server?.why ?? '')
 const isLeaving = (c: Case) =>
-  (c.server?.state === 'drain' || c.server?.state === 'maint') && !standsBy(c) && !isLostByList(c)
+  (c.server?.state === 'drain' || c.server?.state === 'maint') &&
+  !standsBy(c) &&
+  !isLostByList(c) &&
+  c.server.why !== 'ejected'
 /** True if the server is drained for a while, because it failed too often. */
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'held-out'
 /** True if no member announces the server. A list that is unread has its own finding. */
@@ -172,7 +175,6 @@ export const RULES: readonly Rule[] = [
   ['name-clash', hasWarning('name-clash')],
   ['drain-held-back', isDrainSuspended],
   ['drained', c => c.drain !== undefined && !isDrainSuspended(c)],
-  ['warning', hasWarning('service-rejected')],
   // the container with labels
   ['guest-refused', isRefusedSite],
   ['container-unknown', isUnknownSite],
@@ -213,6 +215,7 @@ export const RULES: readonly Rule[] = [
   // HAProxy and its checks
   ['haproxy-down', c => c.server?.balancer === c.facts.node && isHaproxyDown(c)],
   ['changed-by-hand', isChangedByHand],
+  ['outlier', c => c.guard?.guard === 'outlier' || c.server?.why === 'ejected'],
   ['flapping', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
   ['unclaimed', isUnclaimed],
   ['stands-by', standsBy],
@@ -266,7 +269,6 @@ export const POOL_RULES: readonly Rule[] = [
 /** Rules for a service or pool with `scale`. */
 export const REPLICA_RULES: readonly Rule[] = [
   ['starts-fail', c => hostsWith(c, 'starts-fail').length > 0],
-  ['version-rejected', c => hostsWith(c, 'rejected').length > 0],
   ['no-image', c => hostsWith(c, 'no-image').length > 0],
   ['missed-deploy', ({ replicas }) => replicas?.hosts.some(({ isOutdated }) => isOutdated) === true],
   ['too-few-replicas', ({ replicas }) => replicas !== undefined && isBlocked(replicas)],
@@ -342,7 +344,6 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['answer-timed-out', hasWarning('answer-timed-out')],
   ['answer-refused', hasWarning('answer-refused')],
   ['scale-conflict', hasWarning('scale-conflict')],
-  ['checks-overloaded', hasWarning('checks-overloaded')],
   ['cannot-hold', hasWarning('cannot-hold')],
   ['stop-killed', hasWarning('stop-killed')],
   ['unlisted-proxy', hasWarning('unlisted-proxy')],
