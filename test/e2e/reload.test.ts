@@ -74,6 +74,45 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
   expect(await ask(tier.site)).toBe('web-2')
 })
 
+test('after a failed apply, all old settings are in force, and a crash starts the old version', async () => {
+  await using tier = await Tier.open()
+  const command = [
+    process.execPath,
+    '-e',
+    'http.createServer((_, r) => r.end()).listen(process.env.PORT)',
+  ]
+  const host = tier.balancer(
+    {},
+    { services: { web: { command, port: 'auto', pool: 'web' } } },
+    PATIENT_CHECK,
+  )
+  const readyPid = async (not?: number) => {
+    const services = await eventually(
+      async () => (await host.status()).services.filter(({ name }) => name === 'web'),
+      ([web, other]) => web?.state === 'ready' && web.pid !== not && other === undefined,
+    )
+    return services[0]?.pid
+  }
+  const before = await readyPid()
+  const file = join(host.directory, 'muster.yaml')
+  const good = readFileSync(file, 'utf8')
+  const config = JSON.parse(good) as { services: { web: object }; balancer: object }
+  config.services.web = { ...config.services.web, command: 'exit 3' }
+  writeFileSync(
+    file,
+    JSON.stringify({ ...config, balancer: { ...config.balancer, max_connections: 321 } }),
+  )
+  await expect(tier.ask(host, 'apply')).rejects.toThrow('The previous configuration is in force again')
+  expect(await readyPid()).toBe(before)
+  expect(await tier.ask(host, 'status').catch(String)).toContain('web has failed with it')
+
+  await tier.exec('kill', '-9', String(before))
+  await readyPid(before)
+  writeFileSync(file, good)
+  expect(await tier.ask(host, 'plan')).toBe('HAProxy already has this configuration')
+  expect(await tier.ask(host, 'restart', 'web')).toContain('web: ready')
+})
+
 test('SIGHUP starts, changes and stops services without losing a request: new ones are ready before old ones are drained', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, PATIENT_CHECK)

@@ -56,6 +56,12 @@ interface ConfiguringDeps {
   readonly shipping?: { configure(settings: AgentConfig['log']): Promise<void> }
 }
 
+/** The configuration to which a failed `apply` returns. */
+interface Fallback {
+  readonly config: AgentConfig
+  readonly generation: Generation | undefined
+}
+
 const EMPTY_BALANCER_PLAN = {
   id: '',
   method: 'nothing',
@@ -72,6 +78,7 @@ export class Configuring {
   /** Until a restart, some settings keep these values. */
   readonly #atStart: AgentConfig
   #inForce: AgentConfig
+  #fallback: Fallback | undefined
   #lastProblem: BalancerProblem | undefined
   readonly #queue = new JobQueue()
 
@@ -99,7 +106,7 @@ export class Configuring {
 
   /**
    * Applies the configuration in the files. If the balancer refuses its settings, nothing
-   * changes.
+   * changes. If it replaces a working service, and a new instance fails, all of it is undone later.
    * @param query `user` is `SIGHUP` or `watch` if the request does not come from an operator
    * @param readConfig reads the files again, after the previous change is complete
    * @throws ConfigError, TagsTooLargeError, the errors of `Balancing.apply`
@@ -110,6 +117,11 @@ export class Configuring {
     return this.#change(query, 'apply', async actor => {
       const next = readConfig() // `#change` records a ConfigError in the journal
       services.assertApplicable(next.services, this.#tagsAfter(next)) // before HAProxy changes
+      // A configuration whose instances are not ready yet is nothing to return to.
+      const fallback = (services.isOnTrial ? this.#fallback : undefined) ?? {
+        config: { ...this.#inForce, services: services.wanted },
+        generation: generations.current(),
+      }
       const { balancer } = next
       const keepsRollback =
         actor === 'watch' && balancer && (await generations.isUnchangedSinceRollback(balancer))
@@ -127,7 +139,8 @@ export class Configuring {
         receipt = await this.#applyBalancer(nextBalancer, next, { actor, causes, expected, reload })
         if (!keepsRollback) await generations.record(nextBalancer.settings, actor)
       }
-      await this.#applyOthers(next)
+      this.#fallback = { ...fallback }
+      await this.#applyOthers(next, this.#undoTo(this.#fallback, actor))
       const isApplied = ({ path }: { path: string }) => !keepsRollback || !path.startsWith('balancer.')
       return reportOf({ ...plan, settings: plan.settings.filter(isApplied) }, receipt)
     })
@@ -286,11 +299,36 @@ export class Configuring {
     }
   }
 
-  /** Applies all settings except the balancer's. */
-  async #applyOthers(next: AgentConfig): Promise<void> {
+  /** Returns the function that undoes an `apply`, unless a later one has come first. It never rejects. */
+  #undoTo(fallback: Fallback, actor: string): (reason: string) => Promise<void> {
+    const { generations, journal } = this.#deps
+    const { config, generation } = fallback
+    const undo = async (reason: string) => {
+      if (this.#fallback !== fallback) return
+      const { balancer: inFiles } = this.#inForce
+      this.#lastProblem = { code: 'config-invalid', message: reason }
+      await this.#applyOthers(config)
+      if (generation !== undefined && generation !== generations.current()) {
+        await this.#applyBalancer(generation, config, { actor, causes: [{ what: 'a failed apply' }] })
+        await generations.rollBackTo(generation, inFiles)
+      }
+      journal.append({ kind: 'command', actor, command: 'apply', outcome: `undone: ${reason}` })
+    }
+    return reason =>
+      this.#queue
+        .run(() => undo(reason))
+        .catch((failure: unknown) => {
+          const outcome = `undone only in part: ${messageOf(failure)}`
+          this.#lastProblem = { code: 'balancer-problem', message: `a failed apply is ${outcome}` }
+          journal.append({ kind: 'command', actor, command: 'apply', outcome })
+        })
+  }
+
+  /** Applies all settings except the balancer's. @param undo see `HostServices.change` */
+  async #applyOthers(next: AgentConfig, undo?: (reason: string) => Promise<void>): Promise<void> {
     const { services, handlers, tags, saveFiles } = this.#deps
     const ownTags = this.#tagsAfter(next)
-    services.change(next.services, ownTags)
+    services.change(next.services, ownTags, undo)
     const { balancer } = this.#inForce // adding or removing a balancer needs a restart
     this.#inForce = { ...next, balancer: balancer && (next.balancer ?? balancer) }
     this.#deps.overrides?.configure(scaledNamesIn(this.#inForce))

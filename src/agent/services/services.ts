@@ -34,6 +34,7 @@ import {
 } from '../../deploy/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
 import type { Overrides } from '../../scaling/index.ts'
+import { Trial } from './trial.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {
@@ -144,6 +145,8 @@ export class HostServices {
   /** The last restart of each service that a deploy has asked for. */
   readonly #lastDeploys = new Map<string, { readonly deploy: number; readonly atMs: number }>()
   readonly #scaledRestarts: ScaledRestarts
+  /** Of the last change that has replaced working services. */
+  #trial: Trial | undefined
   /** Defined as soon as the agent begins to stop. */
   #drainsEndAtMs: number | undefined
 
@@ -217,10 +220,16 @@ export class HostServices {
   /**
    * Applies a new configuration. The services change in the background, in the order that
    * `supervisor/steps.ts` describes.
+   * @param undo is called if a new instance fails, unless the change replaces or removes no working service
    * @throws StateDirError, TagsTooLargeError. Then nothing has changed
    */
-  change(next: readonly ServiceSpec[], ownTags: Readonly<Record<string, string>>): void {
+  change(
+    next: readonly ServiceSpec[],
+    ownTags: Readonly<Record<string, string>>,
+    undo?: (reason: string) => Promise<void>,
+  ): void {
     this.assertApplicable(next, ownTags)
+    if (undo !== undefined) this.#beginTrial(next, undo)
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.preview('configuration', next)
@@ -230,6 +239,34 @@ export class HostServices {
       changes.map(({ name }) => name),
     )
     this.#setServices(next)
+  }
+
+  /** True while the last change can still be undone. */
+  get isOnTrial(): boolean {
+    return this.#trial?.isRunning === true
+  }
+
+  /** The settings in force. A restart may have read an `env_file` since the last change. */
+  get wanted(): readonly ServiceSpec[] {
+    return this.#deps.supervisor.wanted('configuration')
+  }
+
+  #beginTrial(next: readonly ServiceSpec[], undo: (reason: string) => Promise<void>): void {
+    const { supervisor, clock } = this.#deps
+    const changed = supervisor.preview('configuration', next).map(({ name }) => name)
+    const instancesOf = (names: readonly string[]) =>
+      supervisor
+        .services()
+        .filter(({ name, spec }) => names.includes(name) || names.includes(spec.replicaOf ?? name))
+    const hasWorked = this.isOnTrial || instancesOf(changed).some(({ state }) => state === 'ready')
+    const unproven = [...changed, ...(this.#trial?.isRunning ? this.#trial.services : [])]
+    const names = next.map(({ name }) => name).filter(name => unproven.includes(name))
+    this.#trial?.end()
+    const rollout = (service: string) => this.#rolloutNow(service)
+    const hasOutdated = () => instancesOf(names).some(({ difference }) => difference === 'changed')
+    this.#trial = hasWorked
+      ? new Trial(names, { clock, rolloutOf: rollout, hasOutdated, undo })
+      : undefined
   }
 
   /** The next rollout must not report the requests that have failed since an earlier one. */
@@ -274,6 +311,7 @@ export class HostServices {
     }
     journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
     this.#forgetDrains()
+    if (!this.isOnTrial) this.#trial = undefined // its failure is not that of this restart
     for (const name of names) supervisor.restart(name) // they are replaced one after the other
     const template = this.#templateOf(service)
     if (template !== undefined) this.#scaledRestarts.restart(template, deploy)
@@ -312,7 +350,13 @@ export class HostServices {
   }
 
   /** Tells how far the last change of a service is. @throws NotFoundError */
-  async rollout(service: string): Promise<RolloutReport> {
+  rollout(service: string): Promise<RolloutReport> {
+    return this.#trial?.services.includes(service)
+      ? this.#trial.rollout(service)
+      : this.#rolloutNow(service)
+  }
+
+  async #rolloutNow(service: string): Promise<RolloutReport> {
     const { serf, peers, clock } = this.#deps
     const ofHost = this.#templateOf(service) && this.#scaledRestarts.rollout(service)
     if (ofHost !== undefined) return ofHost
@@ -395,6 +439,7 @@ export class HostServices {
     readonly drainMsMax?: number | undefined
     readonly sinceMs?: number
   }): Promise<void> {
+    this.#trial?.end()
     this.#drainsEndAtMs = sinceMs + drainMsMax
     const turnMs = Math.max(0, Math.ceil(sinceMs + turnMsOf(drainMsMax) - this.#deps.clock.nowMs()))
     const draining = drain ? { drainer: this.#drainer, turnMs } : {}
