@@ -12,6 +12,10 @@ export function formatAddress(address: Address): string {
   return ip.includes(':') && isIPv6(ip) ? `[${ip}]:${port}` : `${ip}:${port}` // `isIPv6` is slow
 }
 
+export function isLoopback(ip: string): boolean {
+  return /^127\.|^::1$/.test(ip)
+}
+
 /** True for the private IPv4 addresses of RFC 1918 and RFC 6598. */
 export function isPrivate(ip: string): boolean {
   return /^(10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])\.)/.test(ip)

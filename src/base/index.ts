@@ -5,6 +5,7 @@ export {
   formatAddress,
   ipFromBytes,
   ipToBytes,
+  isLoopback,
   isPrivate,
   parseHostPort,
 } from './address.ts'

@@ -1,7 +1,9 @@
 import {
+  type Address,
   type Clock,
   formatAddress,
   groupBy,
+  isLoopback,
   Listeners,
   type Log,
   messageOf,
@@ -115,8 +117,8 @@ export class BalancerDrains {
       peers.answer(LOOK_CALL, target => this.#answerOperator(target)),
       peers.answer(PUT_CALL, record => this.#answerOperator(record, record)),
       peers.answer(LIST_CALL, async from => pageOf(this.#records.all(), from)),
-      peers.answer(POOL_CALL, request => this.#poolAnswers.answer(request)),
-      peers.answer(SERVICE_CALL, request => this.#answerService(request)),
+      peers.answer(POOL_CALL, request => this.#poolAnswers.answer(this.#asInHaproxy(request))),
+      peers.answer(SERVICE_CALL, request => this.#answerService(this.#asInHaproxy(request))),
       serf.onChange(() => void this.#sync()),
     ]
     void this.#sync()
@@ -276,6 +278,16 @@ export class BalancerDrains {
         servers.some(({ state }) => !allowedStates.includes(state)),
       hasStickyClients: allowsStickyClients && servers.some(servesStickyClients),
     }
+  }
+
+  /** Services name themselves by the address of their host. But HAProxy may reach those of this host on loopback. */
+  #asInHaproxy<T extends Address>(request: T): T {
+    const { name, ip } = this.#deps.serf.local()
+    if (request.ip !== ip) return request
+    const own = this.#poolServers().find(
+      server => isLoopback(server.ip) && server.port === request.port && memberOf(server) === name,
+    )
+    return { ...request, ip: own?.ip ?? ip }
   }
 
   #poolServers(): PoolServer[] {

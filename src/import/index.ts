@@ -12,6 +12,7 @@ import { importUnit } from './services/unit.ts'
 export { type Difference, differencesText, obstacleIn } from './differences.ts'
 export { type Host, ImportError, type Imported, type SourceFile } from './imported.ts'
 export { addToMusterYaml, yamlWithoutSecrets } from './muster-yaml.ts'
+export { listenerIn } from './services/service-settings.ts'
 export { templateOf } from './services/unit-file.ts'
 
 /** @throws ImportError */

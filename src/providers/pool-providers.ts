@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { ReportProvider } from '../api/index.ts'
-import { type Deps, formatAddress, Listeners, messageOf, Scope } from '../base/index.ts'
+import { type Deps, formatAddress, isLoopback, Listeners, messageOf, Scope } from '../base/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
@@ -51,7 +51,6 @@ interface Running {
 const NAMED_MAX = 5
 /** The operator of this host writes these lists himself. */
 const OWN_LISTS = ['file', 'command']
-const LOOPBACK = /^127\.|^::1$/
 const LOOPBACK_REFUSAL =
   "its address is the balancer's own loopback. If that is right, add loopback: true to the pool's from"
 
@@ -224,7 +223,7 @@ export class PoolProviders implements AsyncDisposable {
       running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
       return
     }
-    const list = checked(listing, provider, wish.allowsLoopback || LOOPBACK.test(this.#deps.ip))
+    const list = checked(listing, provider, wish.allowsLoopback || isLoopback(this.#deps.ip))
     if (unknown !== undefined) log.info(about, 'a list of servers can be used again')
     if (list.refused.length > 0 && !isDeepStrictEqual(list.refused, running.last.refused))
       log.warn(
@@ -305,7 +304,7 @@ function checked(list: ServerList, { source }: Provider, allowsLoopback: boolean
   const ignored = [...(list.ignored ?? [])]
   for (const server of list.servers) {
     const address = formatAddress(server)
-    const refusal = !allowsLoopback && LOOPBACK.test(server.ip) ? LOOPBACK_REFUSAL : refusalOf(server)
+    const refusal = !allowsLoopback && isLoopback(server.ip) ? LOOPBACK_REFUSAL : refusalOf(server)
     if (refusal !== undefined) refused.push(`${JSON.stringify(server.name.slice(0, 64))}: ${refusal}`)
     else if (servers.has(address)) ignored.push(`a second entry for ${address}`)
     // With `{ ...server, source }`, V8 gives each object a class of its own. All later steps would be many times slower.

@@ -289,7 +289,9 @@ export const service = settings({
   ip: text
     .refine(value => isIP(value) !== 0, 'is not an IP address')
     .optional()
-    .describe('The address for the readiness check. Default: the address of gossip, or 127.0.0.1.'),
+    .describe(
+      'The address for the readiness check. Default: the address of gossip, or 127.0.0.1. If you write a loopback address, the balancer of this host sends its requests there, and no other one reaches the service.',
+    ),
   weight: z
     .int('takes 0 to 256')
     .min(0)

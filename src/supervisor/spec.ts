@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import type { ProbeTarget } from '../base/index.ts'
+import { isLoopback, type ProbeTarget } from '../base/index.ts'
 import type { ServiceSettings } from './schema.ts'
 import { HOST_REPLICAS_MAX } from '../placement/index.ts'
 import { isWritable } from './volumes.ts'
@@ -20,6 +20,8 @@ export type ServiceSpec = Omit<ServiceSettings, 'port' | 'replicas'> & {
   readonly name: string
   /** The address for the readiness probe. */
   readonly ip: string
+  /** True if the settings say that it listens at a loopback address. Only this host's balancer reaches it. */
+  readonly isOnLoopback?: boolean
   readonly port?: number | undefined
   /** True for `port: auto`. Each instance gets a port when it starts; `port` is undefined before. */
   readonly hasAutoPort?: boolean
@@ -65,6 +67,7 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
     ...others,
     name,
     ip: settings.ip ?? ip,
+    ...(isLoopback(settings.ip ?? '') && { isOnLoopback: true }),
     port: hasAutoPort ? undefined : hostPort,
     hasAutoPort,
     containerPort,

@@ -74,6 +74,20 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
   expect(await ask(tier.site)).toBe('web-2')
 })
 
+test('a balancer serves the loopback port of its own host, and drains it before a restart', async () => {
+  await using tier = await Tier.open()
+  const ip = tier.ip(9) // the ring has another loopback address
+  const script = `http.createServer((_, r) => setTimeout(() => r.end(), 300)).listen(process.env.PORT, '${ip}')`
+  const web = { command: [process.execPath, '-e', script], port: 'auto', pool: 'web', ip }
+  const host = tier.balancer({}, { services: { web } }, PATIENT_CHECK)
+  await untilReady(host, ['lb'])
+  let isRestarted = false
+  const restart = tier.ask(host, 'restart', 'web').finally(() => (isRestarted = true))
+  do expect(await ask(tier.site)).toBe('status 200')
+  while (!isRestarted)
+  expect(await restart).toContain('web: ready, and gets requests of pool web')
+})
+
 test('after a failed apply, all old settings are in force, and a crash starts the old version', async () => {
   await using tier = await Tier.open()
   const command = [

@@ -23,8 +23,14 @@ export async function startProviders(
   const { config, clock, serf, gossip, supervisor, scope } = node
   if (config.balancer === undefined) return undefined
   const log = componentLog(node.log, 'balancer')
-  const members = new GossipProvider({ clock, log, serf, memberlist: gossip?.memberlist }, scope)
   const services = () => supervisor.services().map(({ spec }) => spec)
+  const self = serf.local().name
+  const loopbackOf = (member: string, port: number) =>
+    member === self ? services().find(spec => spec.isOnLoopback && spec.port === port)?.ip : undefined
+  const members = new GossipProvider(
+    { clock, log, serf, memberlist: gossip?.memberlist, loopbackOf },
+    scope,
+  )
   const deps = {
     clock,
     random: node.random,

@@ -91,6 +91,14 @@ test('the options for the readiness check reach the file and the command for the
   expect(written().services[0]?.ready).toEqual({ tcp: true })
 })
 
+test('a balancer notes that its application listens on loopback, and another host does not', async () => {
+  const run = './start.sh --bind 127.0.0.1:$PORT app'
+  await configure({ ...BALANCER, run })
+  expect(written().services[0]).toMatchObject({ ip: '127.0.0.1', isOnLoopback: true })
+  await configure({ run })
+  expect(written().services[0]?.isOnLoopback).toBeUndefined()
+})
+
 test('--scale reaches the file and the command for the next host', async () => {
   const { setup } = await configure({ ...BALANCER, ...APP, scale: parseScale('3-12'), port: 'auto' })
   expect(written().services[0]?.scale).toMatchObject({ min: 3, max: 12 })

@@ -1,4 +1,5 @@
-import { formatAddress } from '../../base/index.ts'
+import { formatAddress, isLoopback } from '../../base/index.ts'
+import { listenerIn } from '../../import/index.ts'
 import { type Copy, GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
 import { inline, scalar } from './yaml-values.ts'
@@ -52,9 +53,16 @@ function serviceSection(setup: Setup, run: string): string {
     user: ${scalar(user)}
     port: ${port} # the application's variable PORT. "auto": a new version starts beside the old one
     pool: ${scalar(pool)} # balancers send it the requests for this pool
-${scaleLine(setup)}    ready:
+${loopbackLine(setup, run)}${scaleLine(setup)}    ready:
       ${readyLines(setup).join('\n      ')}
 `
+}
+
+/** On a host without a balancer, the readiness check must fail, and say why. */
+function loopbackLine({ balancer }: Setup, run: string): string {
+  const { ip = '' } = listenerIn(run.replaceAll(/\$\{?PORT\}?/g, '3000')) ?? {}
+  if (!balancer || !isLoopback(ip)) return ''
+  return `    ip: ${ip} # the command listens only there, so no other balancer reaches it\n`
 }
 
 function scaleLine({ scale }: Setup): string {

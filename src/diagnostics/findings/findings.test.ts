@@ -198,6 +198,15 @@ const SITUATIONS: readonly Situation[] = [
     ['10.0.0.7:3000', '3 checks'],
   ],
   [
+    'refused-connection',
+    'wrong',
+    service(
+      { probe: probe({}) },
+      down({ check: undefined, probe: probe({ problem: 'refused', failure: 'refused' }) }),
+    ),
+    ['only on its own host', '0.0.0.0'],
+  ],
+  [
     'unreachable',
     'wrong',
     check({ status: 'L4CON', words: 'No route to host' }),

@@ -7,7 +7,7 @@ import { memberOf, type NamedServer } from '../../pool/index.ts'
 import { type Engine, isMemberEvent, type SerfEvent } from '../../serf/index.ts'
 import type { Provider, ServerList } from '../provider.ts'
 import { MemberPings } from './member-pings.ts'
-import { livenessOf, ServerView } from './servers.ts'
+import { livenessOf, type LoopbackOf, ServerView } from './servers.ts'
 
 interface GossipDeps {
   readonly clock: Clock
@@ -15,6 +15,7 @@ interface GossipDeps {
   readonly serf: Pick<Engine, 'local' | 'members' | 'onChange' | 'onEvent'>
   /** Undefined if a real Serf agent does the gossip. Then members are not pinged. */
   readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'> | undefined
+  readonly loopbackOf?: LoopbackOf
 }
 
 const CAUSES_MAX = 32
@@ -34,7 +35,7 @@ export class GossipProvider implements Provider {
   constructor(deps: GossipDeps, scope: Scope) {
     const { clock, log, serf, memberlist } = deps
     this.#deps = deps
-    this.#view = new ServerView({ plain_pool: 'web', pools: {} }, serf.local().ip, log)
+    this.#view = new ServerView({ plain_pool: 'web', pools: {} }, serf.local().ip, log, deps.loopbackOf)
     this.#changes = new Listeners('gossip', log)
     const report = () => this.#changes.notify(this.#causes.splice(0))
     scope.defer(serf.onEvent(event => this.#addCauses(event)))

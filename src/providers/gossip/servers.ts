@@ -21,6 +21,9 @@ const LOGGED_MAX = 1024
  */
 type SerfBackendDefaults = Pick<BalancerSettings, 'plain_pool' | 'pools'>
 
+/** Returns the address of this host's service with that port, if it listens only on loopback. */
+export type LoopbackOf = (member: string, port: number) => string | undefined
+
 /**
  * Turns Serf's members into servers for the balancer. Stores each member's servers, because the
  * balancer must also learn which servers are no longer announced.
@@ -29,6 +32,7 @@ export class ServerView {
   #settings: SerfBackendDefaults
   readonly #ip: string
   readonly #log: Log
+  readonly #loopbackOf: LoopbackOf | undefined
   /** Maps a member's name to its servers, by `keyOf`. Includes withdrawn servers. */
   readonly #serversByMember = new Map<string, Map<string, WantedServer>>()
   /** Has `member pool` for each host that has missed a deploy of a pool's service. */
@@ -37,7 +41,8 @@ export class ServerView {
   #invalidTagCount = 0
 
   /** @param ip this node's address. With a loopback address, all members are on this machine */
-  constructor(settings: SerfBackendDefaults, ip: string, log: Log) {
+  constructor(settings: SerfBackendDefaults, ip: string, log: Log, loopbackOf?: LoopbackOf) {
+    this.#loopbackOf = loopbackOf
     this.#settings = settings
     this.#ip = ip
     this.#log = log
@@ -113,7 +118,7 @@ export class ServerView {
       pool: endpoint.pool,
       name: serverName(member, { ...endpoint, port }, all),
       host: member.name,
-      ip: member.ip,
+      ip: this.#loopbackOf?.(member.name, port) ?? member.ip,
       port,
       weight: endpoint.weight ?? 1,
       state: member.status === 'leaving' ? 'draining' : endpoint.state,

@@ -31,7 +31,7 @@ export const CHECK_DIAGNOSES = {
   }),
   'refused-connection': checkDiagnosis({
     failure: about =>
-      say`nothing listens on ${about.server?.address}: connection refused${howOften(about)}`,
+      say`nothing listens on ${about.server?.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
     headline: {
       present: ['does not take connections', 'do not take connections'],
       past: 'did not take connections',
@@ -144,6 +144,14 @@ function answer({ server }: Case): string | number {
 function haproxyWords({ server }: Case): string {
   const words = server?.check?.words
   return ifKnown`: ${PLAIN_WORDS.get(words ?? '') ?? words}`
+}
+
+/** The service answers the agent of its own host, and refuses that of the balancer. */
+function loopbackHint({ server, service }: Case): string {
+  const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined
+  return answersAtHome && server?.probe?.failure === 'refused'
+    ? '; it answers only on its own host, so let it listen on 0.0.0.0'
+    : ''
 }
 
 function howOften({ server }: Case): string {
