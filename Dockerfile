@@ -34,7 +34,7 @@ RUN mkdir bin \
   && cp /usr/bin/tini-static bin/tini \
   && cat /usr/local/LICENSE /usr/share/doc/tini/copyright >licenses.txt \
   && cp -r /build/dist /build/package.json . \
-  && sed '1s|.*|#!/usr/lib/muster/bin/node|' /build/bin/muster >bin/muster \
+  && sed '1s|.*|#!/usr/lib/muster/bin/node --|' /build/bin/muster >bin/muster \
   && chmod 755 bin/muster
 
 FROM $BASE_IMAGE AS agent

@@ -99,7 +99,7 @@ mkdirSync(lib, { recursive: true })
 run('tar', '-xzf', tarball, '-C', lib, '--strip-components=1')
 
 const program = readFileSync(join(lib, 'bin/muster'), 'utf8')
-write(join(lib, 'bin/muster'), program.replace(/^#!.*/, '#!/usr/lib/muster/node'), 0o755)
+write(join(lib, 'bin/muster'), program.replace(/^#!.*/, '#!/usr/lib/muster/node --'), 0o755)
 mkdirSync(join(root, 'usr/bin'))
 symlinkSync('../lib/muster/bin/muster', join(root, 'usr/bin/muster'))
 

@@ -68,3 +68,10 @@ async function outputOf(tier: Tier, agent: TierAgent, ...args: string[]): Promis
     output => output !== '',
   )
 }
+
+test('Node does not obey the file that muster init --env-file names', async () => {
+  await using tier = await Tier.open()
+  const path = join(tier.directory, '.env')
+  writeFileSync(path, 'NODE_OPTIONS=--require=/no/such/file\n')
+  expect(await tier.exec(MUSTER, 'init', '--env-file', path, '--help')).toContain('--env-file')
+})

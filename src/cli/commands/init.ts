@@ -44,6 +44,11 @@ export const command: CommandSpec = {
     option('--own-settings', 'a further balancer does not copy the settings of the first one'),
     option('--run <COMMAND>', 'the command that starts the application'),
     option('--dir <DIR>', 'the directory of the application (default: the current one)'),
+    listOption(
+      '--env-file <FILE>',
+      "a file with the application's variables, such as .env in its directory",
+    ),
+    option('--release <COMMAND>', 'a command that runs once before each deploy, such as a migration'),
     option(
       '--port <PORT>',
       'the port of the application (default: 3000); auto: it reads the variable PORT',
@@ -146,7 +151,17 @@ async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
   const dir = resolve(shellDirectory(), typed.dir ?? '.')
   const balancer =
     typed.balancer === true || [typed.listen, typed.domain, typed.address].some(given => given?.length)
-  const options = { ...DEFAULTS, ...typed, ...(await givenKeys(typed)), balancer, port, scale, dir }
+  const envFile = (typed.envFile ?? []).map(path => resolve(dir, path))
+  const options = {
+    ...DEFAULTS,
+    ...typed,
+    ...(await givenKeys(typed)),
+    balancer,
+    port,
+    scale,
+    dir,
+    envFile,
+  }
   if (balancer || options.run !== undefined) return options
   if (process.stdin.isTTY) return { ...options, ...(await askQuestions(options)) }
   if (typed.keyFile === '-' && process.stderr.isTTY) {

@@ -99,6 +99,20 @@ test('a balancer notes that its application listens on loopback, and another hos
   expect(written().services[0]?.isOnLoopback).toBeUndefined()
 })
 
+test('--env-file and --release reach the file and the command for the next host', async () => {
+  const path = join(root, 'srv/app/.env')
+  const options = { ...BALANCER, ...APP, envFile: [path], release: 'npm run migrate' }
+  await expect(configure(options)).rejects.toThrow(`cannot read ${path}`)
+  write('/srv/app/.env', 'SECRET=1\n')
+  const { setup, notes } = await configure(options)
+  expect(written().services[0]).toMatchObject({
+    envFiles: [{ path, variables: { SECRET: '1' } }],
+    release: 'npm run migrate',
+  })
+  expect(nextCommand(setup)).toContain(`--env-file ${path} --release 'npm run migrate'`)
+  expect(notes.join()).toContain('muster restart web --release')
+})
+
 test('--scale reaches the file and the command for the next host', async () => {
   const { setup } = await configure({ ...BALANCER, ...APP, scale: parseScale('3-12'), port: 'auto' })
   expect(written().services[0]?.scale).toMatchObject({ min: 3, max: 12 })

@@ -53,9 +53,15 @@ function serviceSection(setup: Setup, run: string): string {
     user: ${scalar(user)}
     port: ${port} # the application's variable PORT. "auto": a new version starts beside the old one
     pool: ${scalar(pool)} # balancers send it the requests for this pool
-${loopbackLine(setup, run)}${scaleLine(setup)}    ready:
+${optionalLines(setup)}${loopbackLine(setup, run)}${scaleLine(setup)}    ready:
       ${readyLines(setup).join('\n      ')}
 `
+}
+
+function optionalLines({ envFile, release }: Setup): string {
+  const files = `    env_file: ${inline(envFile)} # muster restart reads the variables again\n`
+  const command = `    release: ${scalar(release ?? '')} # runs once before each deploy\n`
+  return `${envFile.length === 0 ? '' : files}${release === undefined ? '' : command}`
 }
 
 /** On a host without a balancer, the readiness check must fail, and say why. */

@@ -12,6 +12,8 @@ export function nextCommand(setup: Setup, sudo = ''): string {
   if (!hasBalancer) words.push('--balancer', ...poolOptions(setup))
   else if (run !== undefined) {
     words.push('--run', run, '--dir', dir)
+    words.push(...setup.envFile.flatMap(path => ['--env-file', path]))
+    if (setup.release !== undefined) words.push('--release', setup.release)
     if (scale !== undefined) words.push('--scale', [...new Set([scale.min, scale.max])].join('-'))
     if (port !== defaultPort(setup)) words.push('--port', String(port))
     if (pool !== DEFAULTS.pool) words.push('--pool', pool)

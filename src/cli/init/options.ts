@@ -23,6 +23,10 @@ export interface InitOptions {
   readonly run?: string | undefined
   /** The absolute path of the application's directory. */
   readonly dir: string
+  /** The absolute paths of files with the application's variables. */
+  readonly envFile: readonly string[]
+  /** The command that runs once before each deploy, such as a migration. */
+  readonly release?: string | undefined
   /** `auto`: the application listens on the port in its variable PORT. */
   readonly port: number | 'auto'
   /** The number of the application's replicas in the whole ring. */
@@ -62,6 +66,7 @@ export const DEFAULTS: InitOptions = {
   balancer: false,
   listen: ':80',
   dir: '/',
+  envFile: [],
   port: 3000,
   pool: 'web',
   ready: '/',

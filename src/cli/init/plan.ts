@@ -202,6 +202,7 @@ function notesOn(setup: Setup, { ips, ports, ring }: HostFacts): Note[] {
   if (ring?.state === 'silent') notes.push({ code: 'silent', ...ring })
   if (ring?.state === 'open' && key === undefined) notes.push({ code: 'no-key', ...ring })
   if (setup.balancer && setup.balancerKey === undefined) notes.push({ code: 'no-balancer-key' })
+  if (setup.run !== undefined && setup.release !== undefined) notes.push({ code: 'release-later' })
   if (setup.scale !== undefined && setup.port !== 'auto')
     notes.push({ code: 'one-per-host', port: setup.port })
   return notes

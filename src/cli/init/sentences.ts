@@ -119,6 +119,8 @@ const NOTES = {
     say`your shell finds ${own}, but the application will run with ${service}. To use yours, set the whole PATH in \`env\` of the service in muster.yaml`,
   'one-per-host': ({ port }: { port: number }) =>
     say`only one replica can have port ${port}, so each host runs at most one. If the application reads the variable PORT, write "port: auto" in muster.yaml`,
+  'release-later':
+    'the release runs before each deploy, and has not run yet. To run it now: muster restart web --release',
   'other-port': ({ process, gossipPort }: { process: string; gossipPort: number }) =>
     say`${process} uses the port of gossip, as Docker Swarm does. So Muster uses port ${gossipPort} on this host`,
   'several-ips': ({ bind, others }: { bind: string; others: readonly string[] }) =>
