@@ -58,6 +58,8 @@ export interface PoolAnswer extends TrafficReport {
   readonly isInTraffic: boolean
   /** True if an operator has drained the server. */
   readonly isDrained: boolean
+  /** True if the server is out of traffic because of its answers. */
+  readonly isEjected: boolean
   /** The server that must take traffic again before this one may stop. */
   readonly awaits?: string | undefined
   /** For `in` and `last`: the pool's failed requests since the start of the balancer's agent. */
@@ -98,7 +100,11 @@ export interface DrainAnswer {
   readonly moveRefusal?: MoveRefusal | undefined
 }
 
-export type ServiceDrainAnswer = Pick<DrainAnswer, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'>
+export interface ServiceDrainAnswer
+  extends Pick<DrainAnswer, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'> {
+  /** Only in a sticky pool: the time since the server's last request, at most `STICKY_SESSION_MS`. */
+  readonly quietMs?: number | undefined
+}
 
 /** Returns the first pool that a balancer says would have too few servers, as a message. */
 export function findPoolBelowMinimum(
@@ -126,6 +132,7 @@ const SERVICE_USE = jsonObject<ServiceDrainAnswer>({
   sessions: ['c', count()],
   hasStickyClients: ['b', trueOrAbsent],
   poolBelowMinimum: ['m', SERVER_COUNTS],
+  quietMs: ['q', optional(count())],
 })
 
 /** Asks who still uses a stopping service. */
@@ -164,6 +171,7 @@ export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
     hasPool: ['p', trueOrAbsent],
     isInTraffic: ['t', trueOrAbsent],
     isDrained: ['d', trueOrAbsent],
+    isEjected: ['j', trueOrAbsent],
     awaits: ['w', optional(text())],
     failed: ['f', optional(count())],
     last: ['l', optional(row<LastServerUse>({ patienceMs: count(), open: count(), long: count() }))],

@@ -4,6 +4,7 @@ import {
   listeningPorts,
   messageOf,
   portHolder,
+  type ProbeTarget,
   sleep,
   type Timer,
 } from '../../base/index.ts'
@@ -11,6 +12,7 @@ import { isFinal, mayEnd } from '../ends.ts'
 import { LaunchError } from '../errors.ts'
 import { type Failure, linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
+import { patientStopOf, type Urgency } from '../patience.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
 import { isBroken, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
@@ -43,8 +45,10 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
-  /** Set for a surplus replica whose stop is not urgent. Until the abort, its drain may take `PATIENT_DRAIN_MS`. */
+  /** Set for a surplus replica whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
   readonly patience?: AbortSignal | undefined
+  /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
+  readonly isUnasked?: boolean
   /** True if an earlier agent started this instance. */
   readonly adopted: boolean
   /** True if this instance has been ready, perhaps under an earlier agent. */
@@ -87,8 +91,6 @@ interface ServiceDeps extends Deps {
   readonly onOutput: (line: string) => void
 }
 
-/** The longest drain of a replica whose stop is not urgent. A silent WebSocket lasts as long. */
-export const PATIENT_DRAIN_MS = 3_600_000
 /** If `finish` ends with this status, the service is not restarted. The number is S6's. */
 const GIVE_UP_STATUS = 125
 const PORT_WAIT_MS = 1_000
@@ -110,6 +112,7 @@ export class Service implements ManagedService {
   mustRestart = false
   replaceCause: ReplaceCause | undefined
   replaced: ReplaceCause | undefined
+  deferredSpec: ServiceSpec | undefined
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false
@@ -131,6 +134,7 @@ export class Service implements ManagedService {
   /** Defined while the service waits for its turn to stop. An abort ends the wait. */
   #turn: AbortController | undefined
   #patience: AbortController | undefined
+  #isUnasked = false
   #probeAbort = new AbortController()
   #listening:
     | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
@@ -185,6 +189,7 @@ export class Service implements ManagedService {
       failures,
       isSurplus,
       patience: this.#patience?.signal,
+      isUnasked: this.#isUnasked,
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
       difference: this.#difference,
@@ -222,6 +227,16 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
+  /** The readiness probe of the running instance. Undefined without one. */
+  get readinessTarget(): ProbeTarget | undefined {
+    const target = readinessOf(this.spec)
+    if (target === undefined || this.#instance === undefined) return undefined
+    const { containerIp, ip = target.ip } = this.#instance
+    const isOwnPort = containerIp !== undefined && target.port === this.spec.port
+    const port = (isOwnPort ? this.spec.containerPort : undefined) ?? target.port
+    return { ...target, ip: containerIp ?? ip, port }
+  }
+
   /** Makes the supervisor replace the instance, because it is not well. */
   replace(cause: ReplaceCause): void {
     if (isBroken(cause)) this.#turn?.abort()
@@ -231,15 +246,22 @@ export class Service implements ManagedService {
   }
 
   /** The ring has enough other replicas, so this one waits for no turn. */
-  markSurplus({ isUrgent }: { readonly isUrgent: boolean }): void {
-    if (!isUrgent && !this.mustRestart && !this.isSurplus) this.#patience = new AbortController()
+  markSurplus(urgency: Urgency): void {
+    if (urgency !== 'urgent' && !this.mustRestart && !this.isSurplus) {
+      this.#patience = new AbortController()
+      this.#isUnasked = urgency === 'unasked'
+    }
     this.isSurplus = true
     this.#turn?.abort()
   }
 
-  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. */
+  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
   hurry(): void {
     this.#patience?.abort()
+    if (!this.#isUnasked) return
+    this.#isUnasked = false
+    this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)
+    this.#schedule()
   }
 
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
@@ -274,10 +296,9 @@ export class Service implements ManagedService {
     this.#startAbort.abort()
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
-    const { stop } = this.spec
     const cause = this.replaceCause
-    const usualMs = this.#patience ? Math.max(stop.drain, PATIENT_DRAIN_MS) : stop.drain
-    const settings = { ...stop, drain: isBroken(cause) ? cause.drainMs : usualMs }
+    const usual = this.#patience ? patientStopOf(this.spec, this.#isUnasked) : this.spec.stop
+    const settings = isBroken(cause) ? { ...this.spec.stop, drain: cause.drainMs } : usual
     const options = { drain: drainer !== undefined, timeoutMs, settings }
     this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
@@ -439,22 +460,19 @@ export class Service implements ManagedService {
       if (asked === this.#instance) this.#apply(this.#core.probed(problem, this.#nowMs()))
       return
     }
-    const target = readinessOf(this.spec)
+    const target = this.readinessTarget
     const instance = this.#instance
     if (target === undefined || instance === undefined) return
-    const { containerIp } = instance
-    const ip = containerIp ?? instance.ip ?? target.ip
-    const isOwnPort = containerIp !== undefined && target.port === this.spec.port
-    const port = (isOwnPort ? this.spec.containerPort : undefined) ?? target.port
     const { signal } = this.#probeAbort
     const { clock } = this.#deps
-    const result = await checkReadiness({ ...target, ip, port }, { timeoutMs, clock, signal })
+    const result = await checkReadiness(target, { timeoutMs, clock, signal })
     if (instance !== this.#instance) return
     const { failure, advice, limit } = result
     this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
     const isAnswer = target.kind === 'http' && (failure === 'status' || advice !== undefined)
     const problem = isAnswer ? `GET ${target.path} ${result.problem}` : result.problem
-    const elsewhere = failure === 'refused' ? this.#listensElsewhere(instance, ip, port) : undefined
+    const elsewhere =
+      failure === 'refused' ? this.#listensElsewhere(instance, target.ip, target.port) : undefined
     this.#apply(
       this.#core.probed(elsewhere?.problem ?? problem, this.#nowMs(), elsewhere?.advice ?? advice),
     )

@@ -9,9 +9,11 @@ import {
   sleep,
   type Timer,
   waitForLock,
+  probe,
 } from '../../base/index.ts'
 import { DockerClient, pullImage } from '../../docker/index.ts'
 import { AlreadySupervisedError, StateDirError } from '../errors.ts'
+import type { Urgency } from '../patience.ts'
 import { isBroken, ReplaceBackoff, type ReplaceCause } from '../replacement.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import {
@@ -61,6 +63,8 @@ const NO_IMAGE = 'the old instance keeps running, because there is no image for 
 const ENGINE_MS_MAX = 5_000
 /** Maximum time that an instance near its `mem_limit` waits for a server of another host. */
 const LEAK_TURN_MS = 60_000
+/** The time in which a process that does not hang answers its `ready` page. */
+const ANSWER_MS = 3_000
 /** Maximum wait for the previous agent, which may still be stopping. */
 const LOCK_WAIT_MS = 2000
 
@@ -252,18 +256,15 @@ export class Supervisor implements AsyncDisposable {
     return name
   }
 
-  /**
-   * Drains and stops a replica, without a wait for other services of this host.
-   * @param options.isUrgent false: open requests may take longer than `stop.drain`
-   */
-  removeReplica(name: string, options = { isUrgent: true }): void {
+  /** Drains and stops a replica, without a wait for other services of this host. */
+  removeReplica(name: string, urgency: Urgency = 'urgent'): void {
     this.#replicas.delete(name)
     this.#updateWanted('configuration')
-    for (const service of this.#named(name)) service.markSurplus(options)
+    for (const service of this.#named(name)) service.markSurplus(urgency)
     this.#schedule()
   }
 
-  /** Limits the drains of a service's surplus replicas to `stop.drain`. */
+  /** Limits a service's surplus replicas to `stop.drain` and `stop.timeout`. */
   hurry(service: string): void {
     for (const replica of this.#services.values())
       if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
@@ -327,9 +328,7 @@ export class Supervisor implements AsyncDisposable {
    * @returns false if nothing is done now. The caller may ask again
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
-    const service = [...this.#services.values()].find(
-      ({ status }) => status.instance?.id === instanceId,
-    )
+    const service = this.#withInstance(instanceId)
     if (service === undefined || !this.#canReplace(service)) return false
     const { name, pid } = service.status
     const isAllowed = isBroken(cause)
@@ -340,6 +339,23 @@ export class Supervisor implements AsyncDisposable {
     this.#deps.log.warn({ service: name, pid, reason }, 'a service is not well')
     service.replace(cause)
     return true
+  }
+
+  /** True if the instance answers its page `ready.http` now, with any status. An open port is no answer. */
+  async answersReadyProbe(instanceId: string): Promise<boolean> {
+    const target = this.#withInstance(instanceId)?.readinessTarget
+    if (target?.kind !== 'http') return false
+    const options = { timeoutMs: ANSWER_MS, clock: this.#deps.clock, signal: this.#ended.signal }
+    return (await probe(target, options)).code !== undefined
+  }
+
+  /**
+   * Lets an instance keep running with its old settings, until a restart or the next change.
+   * Call it directly after `setServices`, without a wait.
+   */
+  deferChange(name: string): void {
+    for (const service of this.#named(name))
+      service.deferredSpec = this.#wanted.get(service.owner)?.find(spec => spec.name === name)
   }
 
   /**
@@ -436,6 +452,10 @@ export class Supervisor implements AsyncDisposable {
 
   #named(name: string): Service[] {
     return [...this.#services.values()].filter(({ spec }) => spec.name === name)
+  }
+
+  #withInstance(id: string): Service | undefined {
+    return [...this.#services.values()].find(({ status }) => status.instance?.id === id)
   }
 
   #canReplace({ owner, state, spec, status, replaceCause }: Service): boolean {
