@@ -306,7 +306,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'unlisted-proxy': ({ addresses }) =>
     say`most requests come with X-Forwarded-For, from ${addresses}. Muster ignores that header, so applications see the sender as the visitor. If the sender is your own proxy or CDN, add its addresses to balancer.trusted_proxies`,
   'requests-queue': ({ pool, queued }) =>
-    say`all servers of pool ${pool} have reached their max_connections, and its queue has ${count(queued, 'request')}; add servers, or raise max_connections`,
+    say`all servers of pool ${pool} are full, and its queue has ${count(queued, 'request')}; add servers. If they can take more, raise max_connections or concurrency`,
   'scale-conflict': ({ pool, first, services }) =>
     first === undefined
       ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`

@@ -1,6 +1,13 @@
 import { isDeepStrictEqual } from 'node:util'
 import { groupBy } from '../base/index.ts'
-import { NO_TRAFFIC, type Outlier, Outliers, type OutlierTimeouts, type Traffic } from './outliers.ts'
+import {
+  isBusy,
+  NO_TRAFFIC,
+  type Outlier,
+  Outliers,
+  type OutlierTimeouts,
+  type Traffic,
+} from './outliers.ts'
 import { isListed, isServing, type Server } from './server.ts'
 import { scaledWeights, SlowServers } from './slow-servers.ts'
 
@@ -38,9 +45,6 @@ const PAUSE_MS_MAX = 5 * 60_000
 const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
-
-/** A server's backlog of connections can overflow from this many requests on. Python's `socketserver` has the shortest. */
-const BUSY_OPEN_MIN = 5
 
 /** The settings of a pool with `outliers: true`. `timeouts` is undefined in mode tcp, where HAProxy sees no answers. */
 export interface GuardedPool {
@@ -98,8 +102,7 @@ export class Guards {
 
   /** True if the server had many requests in the last sample, and answered. Then a late connection is no failure. */
   isBusy(key: string): boolean {
-    const { answers, open } = this.#traffic.get(key) ?? NO_TRAFFIC
-    return answers > 0 && open >= BUSY_OPEN_MIN
+    return isBusy(this.#traffic.get(key) ?? NO_TRAFFIC)
   }
 
   /**

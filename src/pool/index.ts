@@ -15,7 +15,7 @@ export {
   USER_CHARACTERS_MAX,
 } from './drain-records.ts'
 export { type GuardChange, guardChanges, type GuardedPool, type GuardReport } from './guards.ts'
-export { type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
+export { isBusy, type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
 export { matchesName, memberOf, type NamedServer, resolveServer, toNamedServer } from './names.ts'
 export type { TargetState } from './server.ts'
 export type { Reason } from './reason.ts'

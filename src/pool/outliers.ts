@@ -21,6 +21,11 @@ export interface Traffic {
 
 export const NO_TRAFFIC: Traffic = { requests: 0, answers: 0, errors: 0, broken: 0, open: 0, meanMs: 0 }
 
+/** True if a server answers, and has enough requests to fill a backlog of connections. Python's `socketserver` has 5 places. */
+export function isBusy({ answers, open }: Traffic): boolean {
+  return answers > 0 && open >= 5
+}
+
 /** A server that takes traffic, or is ejected. */
 export interface SampledServer {
   readonly key: string

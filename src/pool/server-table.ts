@@ -122,7 +122,7 @@ export class ServerTable {
       const isReady = server.decision.targetState === 'ready' && now?.admin === 'ready'
       if (isReady && before !== undefined && now.isUp !== before.isUp && before.admin !== 'maint') {
         changed.push(server)
-        if (isDown) server.downs++
+        if (isDown && !this.guards.isBusy(server.key)) server.downs++
       }
       server.observed = now
       server.downSinceMs = isDown ? (server.downSinceMs ?? nowMs) : undefined

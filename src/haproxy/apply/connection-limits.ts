@@ -1,5 +1,4 @@
-import { groupBy } from '../../base/index.ts'
-import { poolOf, type Traffic } from '../../pool/index.ts'
+import { isBusy, poolOf, type Traffic } from '../../pool/index.ts'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
 import type { Command } from '../runtime/commands.ts'
@@ -39,7 +38,21 @@ interface Unworked {
   readonly admitted: number
 }
 
+/** The limit of a server whose backlog of connections has overflowed. */
+interface Overflow {
+  readonly slots: number
+  readonly ageMs: number
+  /** The time for which no request has waited. */
+  readonly calmMs: number
+}
+
 type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
+
+/** So many failed connections take a server out (`error-limit`). */
+const LATE_CONNECTIONS_MIN = 3
+/** An overflow is over after the first time without a queue. After the second time, its limit may be outdated. */
+const OVERFLOW_CALM_MS = 10_000
+const OVERFLOW_MS_MAX = 120_000
 
 /**
  * Sets each server's `maxconn` to the requests that it can work on at once. So the others wait in HAProxy, where a
@@ -47,12 +60,16 @@ type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
  *
  * HAProxy also counts sessions that need no worker. So the limit rises with them, each second. Each balancer has the
  * whole limit: with a share, one balancer could not use the slots that the other leaves idle.
+ *
+ * A server without slots has no limit, until its backlog of connections overflows. The kernel then drops new ones,
+ * so HAProxy would take the server for dead, and the others after it.
  */
 export class ConnectionLimits {
   /** Maps a pool to the `concurrency` of its service. */
   concurrencies: ReadonlyMap<string, number> = new Map()
   /** By `backend/server`. */
   #unworked = new Map<string, Unworked>()
+  #overflows = new Map<string, Overflow>()
   /** The limits that were sent to the worker with `#workerPid`. */
   readonly #sent = new Map<string, number>()
   #workerPid: number | undefined
@@ -62,23 +79,29 @@ export class ConnectionLimits {
     { spanMs, servers, pools }: TrafficSample,
     settings: Readonly<Record<string, LimitSettings>>,
   ): boolean {
-    const before = this.#unworked
+    const [unworked, overflows] = [this.#unworked, this.#overflows]
     this.#unworked = new Map()
-    for (const { pool, meanMs, backends } of servers) {
-      if (this.#slotsOf(pool, settings[pool]) === undefined) continue
+    this.#overflows = new Map()
+    for (const traffic of servers) {
+      const { pool, meanMs, backends } = traffic
+      if (settings[pool]?.mode !== 'http') continue
       const queued = pools.get(pool)?.queued ?? 0
       for (const { backend, server, requests, open, long } of backends) {
         const key = `${backend}/${server}`
-        const last = before.get(key)
+        const overflow = overflowAfter(overflows.get(key), traffic, queued, spanMs)
+        if (overflow !== undefined) this.#overflows.set(key, overflow)
+        if (this.#slotsOf(key, settings[pool]) === undefined) continue
+        const last = unworked.get(key)
         const isFull = queued > 0 && open >= (this.#sent.get(key) ?? Number.POSITIVE_INFINITY)
         const fullMs = isFull && requests === 0 ? (last?.fullMs ?? 0) + spanMs : 0
         // An operator's own `max_connections` also holds for requests that take long.
-        const isStuck = fullMs > 2 * meanMs && settings[pool]?.max_connections === null
-        const stuck = isStuck ? open : Math.min(open, last?.stuck ?? 0)
+        const mayStick = settings[pool].max_connections === null && overflow?.ageMs !== 0
+        const stuck = mayStick && fullMs > 2 * meanMs ? open : Math.min(open, last?.stuck ?? 0)
         this.#unworked.set(key, { long, stuck, fullMs, admitted: isFull && long >= open ? queued : 0 })
       }
     }
-    return [...this.#unworked.values()].some(({ long, stuck }) => long + stuck > 0)
+    const hasUnworked = [...this.#unworked.values()].some(({ long, stuck }) => long + stuck > 0)
+    return hasUnworked || this.#overflows.size > 0
   }
 
   /**
@@ -94,21 +117,16 @@ export class ConnectionLimits {
     if (workerPid !== this.#workerPid) this.forgetSent()
     this.#workerPid = workerPid
     const isAnyLimited = Object.entries(settings).some(entry => this.#slotsOf(...entry) !== undefined)
-    if (!isAnyLimited && this.#sent.size === 0) return []
+    if (!isAnyLimited && this.#sent.size + this.#overflows.size === 0) return []
     const commands: Command[] = []
-    for (const [pool, keys] of groupBy([...servers], poolOf)) {
-      const slots = this.#slotsOf(pool, settings[pool])
-      for (const server of keys) {
-        if (server.endsWith('/door') || (slots === undefined && !this.#sent.has(server))) continue
-        const { long = 0, stuck = 0, admitted = 0 } = this.#unworked.get(server) ?? {}
-        // Twice, because more of them come until the next sample.
-        const to = Math.min(
-          HIGH_MAXCONN,
-          (slots ?? HIGH_MAXCONN) + 2 * Math.max(long, stuck) + admitted,
-        )
-        if (this.#sent.get(server) !== to) commands.push({ kind: 'maxconn', server, to })
-        this.#sent.set(server, to)
-      }
+    for (const server of servers) {
+      const slots = this.#slotsOf(server, settings[poolOf(server)])
+      if (server.endsWith('/door') || (slots === undefined && !this.#sent.has(server))) continue
+      const { long = 0, stuck = 0, admitted = 0 } = this.#unworked.get(server) ?? {}
+      // Twice, because more of them come until the next sample.
+      const to = Math.min(HIGH_MAXCONN, (slots ?? HIGH_MAXCONN) + 2 * Math.max(long, stuck) + admitted)
+      if (this.#sent.get(server) !== to) commands.push({ kind: 'maxconn', server, to })
+      this.#sent.set(server, to)
     }
     return commands
   }
@@ -118,9 +136,32 @@ export class ConnectionLimits {
     this.#sent.clear()
   }
 
-  /** In mode tcp, a connection is all that HAProxy sees, so the limit in its file stays as it is. */
-  #slotsOf(pool: string, settings: LimitSettings | undefined): number | undefined {
+  /**
+   * In mode tcp, a connection is all that HAProxy sees, so the limit in its file stays as it is.
+   * @param name a pool, or `backend/server`
+   */
+  #slotsOf(name: string, settings: LimitSettings | undefined): number | undefined {
     if (settings?.mode !== 'http' || (settings.max_connections ?? 0) > HIGH_MAXCONN) return undefined
-    return settings.max_connections ?? this.concurrencies.get(pool)
+    const declared = settings.max_connections ?? this.concurrencies.get(poolOf(name))
+    const found = this.#overflows.get(name)?.slots
+    return found === undefined ? declared : Math.min(found, declared ?? found)
   }
+}
+
+/** A busy server whose connections are late, although it answers, has a full backlog. */
+function overflowAfter(
+  before: Overflow | undefined,
+  traffic: ServerTraffic,
+  queued: number,
+  spanMs: number,
+): Overflow | undefined {
+  const { retries, answers, meanMs } = traffic
+  if (retries >= LATE_CONNECTIONS_MIN && isBusy(traffic)) {
+    const working = (answers * meanMs) / spanMs // Little's law
+    const slots = Math.min(1.5 * working + 2, 0.75 * (before?.slots ?? Number.POSITIVE_INFINITY))
+    return { slots: Math.ceil(slots), ageMs: 0, calmMs: 0 }
+  }
+  if (before === undefined) return undefined
+  const [ageMs, calmMs] = [before.ageMs + spanMs, queued > 0 ? 0 : before.calmMs + spanMs]
+  return calmMs < OVERFLOW_CALM_MS && ageMs < OVERFLOW_MS_MAX ? { ...before, ageMs, calmMs } : undefined
 }

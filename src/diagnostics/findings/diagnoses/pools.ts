@@ -79,9 +79,8 @@ export const POOL_DIAGNOSES = {
     effect: 'queue',
     sentence: warningSentence,
     headline: ofPool(is('overloaded')),
-    cause: ({ name, facts }) =>
-      say`All servers of ${poolText(facts, name)} have reached their max_connections`,
-    advice: () => ['Add servers, or raise max_connections.'],
+    cause: ({ name, facts }) => say`All servers of ${poolText(facts, name)} are full`,
+    advice: () => ['Add servers. If they can take more, raise max_connections or concurrency.'],
   },
   'no-requests': {
     severity: 'wrong',
