@@ -406,14 +406,16 @@ export const ROUTES = {
     answer: 'StopBegun',
   },
   'POST /v1/deploy-step': {
-    summary: 'Tells a host of a service with `scale` that a deploy has begun, or is complete.',
+    summary: 'Tells a host of a service with `scale` how far a deploy is.',
     rights: ['socket', 'ring'],
     query: z.object({
       service,
       deploy: deployNumber.describe('The number of the deploy.'),
       step: z
-        .enum(['begun', 'complete'], 'takes begun or complete')
-        .describe('Only hosts that have taken part are told `complete`.'),
+        .enum(['begun', 'proved', 'move', 'complete'], 'takes begun, proved, move or complete')
+        .describe(
+          'From `begun` to `proved`, no replica moves by itself. `move`: the host starts a replica if it has too few. Only hosts that have taken part are told `complete`.',
+        ),
     }),
     answer: 'StepNoted',
   },

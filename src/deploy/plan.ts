@@ -7,7 +7,7 @@ import {
 } from '../api/index.ts'
 import { isBalancer, poolsIn, sharesIn } from '../cluster/index.ts'
 import { joinNames } from '../messages/index.ts'
-import { highestDeploy, type Share } from '../placement/index.ts'
+import { highestDeploy, type Share, spreadOf } from '../placement/index.ts'
 
 /** An operator's wish to give a service its new version on all hosts. */
 export type DeployRequest = RequestOf<'POST /v1/deploy'>
@@ -96,9 +96,9 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing, wallMs: n
     )
   }
   const shares = sharesOf(request.service, ring.members)
-  const hosts = sortedOnce(instances.map(({ node }) => node)).sort(
-    (a, b) => rankOf(shares.get(a)) - rankOf(shares.get(b)),
-  )
+  const first = lastCanaryHost(shares) ?? spreadAmong(request.service, ring.members).receiver
+  const rank = (node: string) => (node === first ? -1 : rankOf(shares.get(node)))
+  const hosts = sortedOnce(instances.map(({ node }) => node)).sort((a, b) => rank(a) - rank(b))
   const isScaled = (node: string) =>
     ring.statuses.get(node)?.templates?.some(({ name }) => name === request.service) === true
   const failed = ring.members.filter(({ status }) => status === 'failed').map(({ name }) => name)
@@ -122,6 +122,26 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing, wallMs: n
   }
 }
 
+/** Tells which host should take a replica from another one, and whether replicas start or stop now. */
+export function spreadAmong(
+  service: string,
+  members: readonly MemberReport[],
+): ReturnType<typeof spreadOf> {
+  const alive = members.filter(({ status }) => status === 'alive')
+  return spreadOf(
+    service,
+    alive.map(({ name, tags }) => ({ name, shares: sharesIn(tags) })),
+  )
+}
+
+/** After a failed deploy, returns the host with the newest version. A canary there costs no good replica. */
+function lastCanaryHost(shares: ReadonlyMap<string, Share>): string | undefined {
+  const unproved = [...shares].filter(
+    ([, share]) => share.vetoesMove && share.took > 0 && rankOf(share) === 0,
+  )
+  return unproved.sort(([nameA, a], [nameB, b]) => b.took - a.took || (nameA < nameB ? -1 : 1))[0]?.[0]
+}
+
 /** Returns the shares of a service by their host. */
 function sharesOf(service: string, members: readonly MemberReport[]): Map<string, Share> {
   return new Map(
@@ -132,7 +152,7 @@ function sharesOf(service: string, members: readonly MemberReport[]): Map<string
   )
 }
 
-/** Hosts that can prove a version come first. A host without a replica must not get an unproved image. */
+/** Hosts that can prove a version come first. A host that will run no canary must not get an unproved image. */
 function rankOf(share: Share | undefined): number {
   if (share === undefined) return 0
   if (share.serving + share.starting === 0) return 2

@@ -11,7 +11,7 @@ import {
 import { type Clock, messageOf, sleep } from '../base/index.ts'
 import { isSilence, PATIENCE_MS, runRelease, type Target, waitForRollout } from './client.ts'
 import { HostLoss } from './host-loss.ts'
-import { branchOf, type DeployPlan, type LostHost } from './plan.ts'
+import { branchOf, type DeployPlan, type LostHost, spreadAmong } from './plan.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
 import { watchNewVersion } from './watch.ts'
@@ -32,6 +32,7 @@ interface RunDeps {
 }
 
 const RETRY_MS = 500
+const SPREAD_POLL_MS = 200
 const CANARY_ONLY = 'the deploy was stopped, so at most one replica has the new version'
 
 /**
@@ -47,6 +48,10 @@ export class DeployRun {
   #plan: DeployPlan
   /** The hosts with `scale` that were lost during their turn. They get no second one. */
   readonly #dropped: string[] = []
+  /** The canary has passed its watch. */
+  #isProved = false
+  /** False after a move has not ended in time. Then the deploy waits for no other one. */
+  #evensOut = true
 
   constructor(plan: DeployPlan, deps: RunDeps) {
     this.#plan = plan
@@ -66,6 +71,7 @@ export class DeployRun {
       if (!agentStop.aborted) record.update({ error })
     }
     const end = this.#end()
+    if (end !== 'done' && this.#isProved) await this.#tell(this.#plan.scaledHosts, 'begun')
     const missed = await this.#keepOldVersionsOut(end)
     // A command that sees the end must find it in the history, too.
     await reporter.report(progressOf({ ...record.state, end }))
@@ -94,17 +100,38 @@ export class DeployRun {
 
   async #restartHosts(): Promise<void> {
     const { record, save } = this.#deps
-    let isProved = false
     while (record.state.unchanged.length > 0) {
-      const group = record.state.unchanged.slice(0, isProved ? this.#plan.atOnce : 1)
+      const group = record.state.unchanged.slice(0, this.#isProved ? this.#plan.atOnce : 1)
       if (!(await this.#mayGoOn(group))) return
       this.#markBegun(group)
       await save() // first, so that the next agent calls no host unchanged that has begun
-      await Promise.all(group.map(node => this.#deployTo(node, { isWatched: !isProved })))
+      await Promise.all(group.map(node => this.#deployTo(node, { isWatched: !this.#isProved })))
       await save()
       if (this.#signal.aborted || this.#hasFailedHost()) return
-      isProved = record.state.hosts.some(canProve)
       if (record.state.unchanged.length === 0) await this.#addReturnedHosts()
+      if (this.#isProved && this.#plan.scaledHosts.length > 1) await this.#evenOut()
+    }
+  }
+
+  /**
+   * Starts new replicas on the hosts that have too few, so that other hosts drain their old ones. A host that has
+   * too few, and not the new version, gets the next turn.
+   */
+  async #evenOut(): Promise<void> {
+    const { socket, clock, record, reporter } = this.#deps
+    const { service, hosts, unchanged } = record.state
+    let last: { readonly receiver: string | undefined; readonly atMs: number } | undefined
+    while (this.#evensOut && !this.#signal.aborted && reporter.stoppedBy === undefined) {
+      const ring = await apiRequest(socket, 'GET /v1/members', {}, this.#signal).catch(() => undefined)
+      const { receiver, isChanging } = spreadAmong(service, ring?.members ?? [])
+      if (receiver !== undefined && unchanged.includes(receiver))
+        return record.update({ unchanged: [receiver, ...unchanged.filter(node => node !== receiver)] })
+      if (receiver !== undefined && hosts.some(({ node }) => node === receiver))
+        await this.#tell([receiver], 'move')
+      else if (!isChanging) return
+      if (last === undefined || last.receiver !== receiver) last = { receiver, atMs: clock.nowMs() }
+      this.#evensOut = clock.nowMs() < last.atMs + PATIENCE_MS
+      await sleep(clock, SPREAD_POLL_MS, this.#signal).catch(() => undefined)
     }
   }
 
@@ -137,8 +164,11 @@ export class DeployRun {
       if (stopsFirst === true) record.add({ code: 'host-stops-first', node })
       isOnTrial = isWatched
       outcome = await wait()
-      if (isWatched && outcome.state === 'done' && canProve(outcome))
+      if (isWatched && outcome.state === 'done' && canProve(outcome)) {
         outcome = await this.#watch(node, outcome, signal)
+        this.#isProved = outcome.state === 'done' && !signal.aborted
+        if (this.#isProved) await this.#tell(this.#plan.scaledHosts, 'proved')
+      }
       if (hasRest === true && outcome.state === 'done') {
         if (await this.#mayGoOn([])) {
           await this.#restart(node, 'rest', loss)
@@ -220,8 +250,11 @@ export class DeployRun {
     return missed
   }
 
-  /** One host is enough, because its tag tells the ring. @returns true if a host has answered */
-  async #tell(hosts: readonly string[], step: 'begun' | 'complete'): Promise<boolean> {
+  /** For `begun` and `complete`, one host is enough, because its tag tells the ring. @returns true if a host has answered */
+  async #tell(
+    hosts: readonly string[],
+    step: RequestOf<'POST /v1/deploy-step'>['step'],
+  ): Promise<boolean> {
     const { socket, record, agentStop } = this.#deps
     const request = { service: record.state.service, deploy: this.#number, step }
     const told = hosts.map(node =>

@@ -1,4 +1,4 @@
-import type { RequestOf, RolloutReport } from '../api/index.ts'
+import type { RolloutReport } from '../api/index.ts'
 import { messageOf } from '../base/index.ts'
 import { sharesIn } from '../cluster/index.ts'
 import { type Rollout, toSentence } from '../messages/index.ts'
@@ -13,10 +13,12 @@ interface RestartsDeps {
   readonly scheduler: Pick<Scheduler, 'setDeploying' | 'presentDeploy' | 'tookDeploy' | 'shareOf'>
 }
 
+type StartCanary = (signal: AbortSignal) => Promise<void>
+
 interface Renewal {
   /** Aborted by the next renewal of the service. */
   readonly replaced: AbortController
-  state: 'pulling' | 'replacing' | 'done'
+  state: 'pulling' | 'placing' | 'replacing' | 'done'
   /** Why the image could not be pulled. */
   problem?: string
 }
@@ -34,11 +36,17 @@ export class ScaledRestarts {
     this.#deps = deps
   }
 
-  /** Call it with the restart of the replicas. Without `deploy`, an operator restarts only this host. */
-  restart(template: ServiceSpec, { deploy }: Pick<RequestOf<'POST /v1/restart'>, 'deploy'>): void {
+  /** Call it with the restart of the replicas. @param deploy undefined: an operator restarts only this host */
+  restart(template: ServiceSpec, deploy: number | undefined): void {
     const { scheduler } = this.#deps
-    scheduler.setDeploying(template.name, deploy !== undefined)
+    if (deploy === undefined) scheduler.setDeploying(template.name, false)
     void this.#renew(template, deploy ?? scheduler.presentDeploy(template.name))
+  }
+
+  /** Gets the image, and then lets `start` start the canary. Its signal is aborted by the next restart. */
+  tryVersion(template: ServiceSpec, deploy: number | undefined, start: StartCanary): void {
+    this.#deps.scheduler.setDeploying(template.name, true)
+    void this.#renew(template, deploy, start)
   }
 
   /** Call it before the supervisor gets new settings. @param changed the names of the new and changed services */
@@ -61,6 +69,7 @@ export class ScaledRestarts {
     }
     if (problem !== undefined) return report('failed', { code: 'rollout-pull-failed', problem })
     if (state === 'pulling') return report('running', { code: 'rollout-pulling' })
+    if (state === 'placing') return report('running', { code: 'rollout-starting', problem: undefined })
     const own = scheduler.shareOf(service)
     const instances = supervisor
       .replicasOf(service)
@@ -75,7 +84,7 @@ export class ScaledRestarts {
   }
 
   /** @param deploy the number to note when the host has no old replica in traffic. Undefined: none */
-  async #renew(template: ServiceSpec, deploy?: number): Promise<void> {
+  async #renew(template: ServiceSpec, deploy?: number, startCanary?: StartCanary): Promise<void> {
     const { supervisor, scheduler } = this.#deps
     const { name, image, pull_policy } = template
     const renewal: Renewal = { replaced: new AbortController(), state: 'replacing' }
@@ -95,8 +104,12 @@ export class ScaledRestarts {
       }
       // A replica that has started during the pull has the old image.
       if (isAlwaysPulled) for (const late of names()) if (!before.has(late)) supervisor.restart(late)
-      renewal.state = 'replacing'
     }
+    if (startCanary !== undefined) {
+      renewal.state = 'placing'
+      await startCanary(signal)
+    }
+    renewal.state = 'replacing'
     const hasNoOld = () =>
       supervisor.replicasOf(name).every(({ difference, state }) => !difference || state === 'stopping')
     await supervisor.waitUntil(hasNoOld, undefined, signal)

@@ -3,6 +3,7 @@
  * There is no leader: each host decides only for itself. Pure; the simulator runs the same code.
  */
 export { hasMissedDeploy, highestDeploy, isBelievableDeploy } from './deploys.ts'
+export { spreadOf } from './line.ts'
 export { numberInForce } from './number.ts'
 export { Placement } from './placement.ts'
 export { readSavedPlacement, type SavedPlacement } from './saved.ts'

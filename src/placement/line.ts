@@ -1,6 +1,6 @@
 /** The orders that all hosts compute alike: who starts a replica, and whose replica goes. A change here is a change of protocol. */
 import { sumBy } from './sum.ts'
-import type { Share } from './world.ts'
+import type { Peer, Share } from './world.ts'
 
 /** A living host of one service. */
 export interface Host {
@@ -8,6 +8,21 @@ export interface Host {
   readonly share: Share
   /** The host's replicas of all other services. */
   readonly otherLoad: number
+}
+
+/** Returns a member as a host of a service. Undefined if it does not have the service. */
+export function hostOf(
+  service: string,
+  { name, shares }: Pick<Peer, 'name' | 'shares'>,
+): Host | undefined {
+  const share = shares.get(service)
+  return (
+    share && {
+      name,
+      share,
+      otherLoad: sumBy([...shares.values()], other => other.serving) - share.serving,
+    }
+  )
 }
 
 /** Returns 0 for a host whose replicas stay, 1 for an outdated host, and 2 for an emptied one. */
@@ -44,14 +59,15 @@ export function dealStarts(
 
 /**
  * Deals out drains, and returns how many each host gets. The order: emptied, outdated and unstable hosts, most
- * replicas of the service, most other replicas, rendezvous hash.
+ * replicas of the service, most other replicas, rendezvous hash. But an unstable host keeps one replica, if
+ * only one other host would have any.
  */
 export function dealDrains(
   service: string,
   hosts: readonly Host[],
   count: number,
 ): Map<string, number> {
-  return deal(hosts, count, ({ name, share, otherLoad }) => ({
+  const dealt = deal(hosts, count, ({ name, share, otherLoad }) => ({
     key: [
       -2 * leaveRankOf(share) - Number(share.isUnstable),
       -share.serving,
@@ -60,16 +76,61 @@ export function dealDrains(
     ],
     limit: share.serving,
   }))
+  const crowded = hostWithAll(hosts, ({ name, share }) => share.serving - (dealt.get(name) ?? 0))
+  const spared = hosts
+    .filter(host => host !== crowded && dealt.has(host.name) && leaveRankOf(host.share) === 0)
+    .map(({ name }) => name)
+    .sort()[0]
+  if (crowded === undefined || spared === undefined) return dealt
+  return dealt
+    .set(spared, (dealt.get(spared) ?? 0) - 1)
+    .set(crowded.name, (dealt.get(crowded.name) ?? 0) + 1)
 }
 
-/** Returns the host that should start one more replica, so that a host with at least two more can drain one. */
-export function receiverOfMove(service: string, hosts: readonly Host[]): string | undefined {
+/** Returns the only host with replicas, if it has several. The loss of that host would leave no server. */
+export function hostWithAll(
+  hosts: readonly Host[],
+  countOf = (host: Host) => host.share.serving,
+): Host | undefined {
+  const [first, second] = hosts.filter(host => countOf(host) > 0)
+  return first !== undefined && second === undefined && countOf(first) > 1 ? first : undefined
+}
+
+/**
+ * Returns the host that should start one more replica, so that a host with at least two more can drain one.
+ * Nothing moves until exactly `number` replicas serve. An unstable host is better only than no second host.
+ */
+export function receiverOfMove(
+  service: string,
+  hosts: readonly Host[],
+  number: number,
+): string | undefined {
+  const isBusy = ({ share }: Host) =>
+    share.starting + share.failed > 0 || (leaveRankOf(share) > 0 && share.serving > 0)
+  if (total(hosts, 'serving') !== number || hosts.some(isBusy)) return undefined
   const most = hosts.reduce((count, { share }) => Math.max(count, share.serving), 0)
+  const takesAny = hostWithAll(hosts) !== undefined
   const takers = hosts.filter(
     ({ share }) =>
-      share.room > 0 && leaveRankOf(share) === 0 && !share.isUnstable && share.serving + 2 <= most,
+      share.room > 0 &&
+      leaveRankOf(share) === 0 &&
+      (takesAny || !share.isUnstable) &&
+      share.serving + 2 <= most,
   )
   return [...dealStarts(service, takers, 1).keys()][0]
+}
+
+/** Tells how the replicas of a service are spread, by the shares of all living members. */
+export function spreadOf(
+  service: string,
+  members: readonly Pick<Peer, 'name' | 'shares'>[],
+): { readonly receiver: string | undefined; readonly isChanging: boolean } {
+  const hosts = members.flatMap(member => hostOf(service, member) ?? [])
+  const number = Math.max(0, ...hosts.map(({ share }) => share.number))
+  return {
+    receiver: receiverOfMove(service, hosts, number),
+    isChanging: total(hosts, 'starting') > 0 || total(hosts, 'serving') > number,
+  }
 }
 
 interface Place {

@@ -32,10 +32,13 @@ export class OwnReplicas {
   #histories = new Map<string, History>()
   #bar: { fromMs: number; forMs: number } | undefined
   #deploy: number | undefined
+  #isDeploying = false
 
   sort(service: OwnService, pass: Pass): SortedReplicas {
-    if (service.deploy !== this.#deploy) this.#bar = undefined // a new version gets a new chance
+    const isProved = this.#isDeploying && service.isDeploying !== true
+    if (isProved || service.deploy !== this.#deploy) this.#bar = undefined // a new version gets a new chance
     this.#deploy = service.deploy
+    this.#isDeploying = service.isDeploying === true
     const replicas = service.replicas.filter(replica => replica.state !== 'stopping')
     this.#histories = new Map(
       replicas.map(replica => [replica.name, this.#follow(replica, service, pass)]),

@@ -69,6 +69,14 @@ export class Placement {
     for (const service of this.#services.values()) service.answered(id, host, share)
   }
 
+  /**
+   * Lets the next decision start a replica if this host has too few, without a wait and against all vetoes.
+   * A deploy does this, because it replaces the other host's replica anyway.
+   */
+  allowMove(service: string): void {
+    this.#services.get(service)?.allowMove()
+  }
+
   /** Tells that this agent was suspended, or was held for failed. All that it knows may be old. */
   wasAway(nowMs: number): void {
     this.#returns.add(nowMs)

@@ -1,5 +1,5 @@
 import { sumBy } from './sum.ts'
-import { type Host, leaveRankOf, receiverOfMove, total } from './line.ts'
+import { type Host, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
 import type { Liveness } from './liveness.ts'
 import { numberInForce } from './number.ts'
 import { OwnReplicas, type SortedReplicas } from './own-replicas.ts'
@@ -21,6 +21,8 @@ import {
 
 /** A replica moves only after this time without news about its service. */
 const CALM_MS = 5_000
+/** If one host has all replicas, the wait is only as long as a burst of news. */
+const URGENT_CALM_MS = 300
 /** Free memory changes all the time. Room for just one replica must last this long before the host announces it again. */
 const MEMORY_CALM_MS = 30_000
 /** A host stops counting its own slow starts. If that host hangs, the other hosts stop this much later. */
@@ -47,6 +49,7 @@ export class ServicePlacement {
   #seen = new Map<string, { share: Share; sinceMs: number }>()
   #newsAtMs = 0
   #isMoving = false
+  #isMoveAllowed = false
   #memoryShortage: { atMs: number; replicas: number } | undefined
 
   constructor(saved: SavedService | undefined) {
@@ -56,6 +59,11 @@ export class ServicePlacement {
 
   get number(): number {
     return this.#number ?? 0
+  }
+
+  /** See `Placement.allowMove`. */
+  allowMove(): void {
+    this.#isMoveAllowed = true
   }
 
   /** Finds the number in force. */
@@ -81,6 +89,8 @@ export class ServicePlacement {
     const share = this.#shareOf(own, replicas, situation, startsMax)
     const view = this.#viewOf(own, share, situation)
     const { pass } = view
+    const isMoveAllowed = this.#isMoveAllowed
+    this.#isMoveAllowed = false
     // The share is announced as it will be after the effects. Else a drained replica would lose its mark too early.
     const next = { ...share }
     const start = (count: number, cause: Cause) => {
@@ -109,14 +119,17 @@ export class ServicePlacement {
     stop('failed', failedToStop(view), { code: 'starts-fail' })
     stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
 
-    const receiver = isAtRest(view) ? receiverOfMove(own.name, view.hosts) : undefined
-    if (receiver === view.self.name && this.#mayMove(view, situation.world)) {
+    const receiver = receiverOfMove(own.name, view.hosts, view.number)
+    if (receiver === view.self.name && (isMoveAllowed || this.#mayMove(view, situation.world))) {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
     }
     // A host that has lost its disk does not know that it comes and goes.
     const vetoesMove =
-      share.vetoesMove || (receiver !== undefined && view.liveness.comesAndGoes(receiver, pass))
+      share.vetoesMove ||
+      (receiver !== undefined &&
+        hostWithAll(view.hosts) === undefined &&
+        view.liveness.comesAndGoes(receiver, pass))
     return { ...next, marked: this.#surplus.marked, vetoesMove }
   }
 
@@ -193,20 +206,11 @@ export class ServicePlacement {
     )
     const self = { name: world.self, share: ownShare, otherLoad }
     const announced: Host[] = [self]
-    for (const { name, status, shares } of world.peers) {
-      const share = shares.get(own.name)
+    for (const peer of world.peers) {
+      const host = peer.status === 'alive' ? hostOf(own.name, peer) : undefined
       // A second copy of a worker can do harm, so workers wait for gossip.
-      if (
-        share === undefined ||
-        status !== 'alive' ||
-        (own.pool !== undefined && liveness.isLost(name))
-      )
-        continue
-      announced.push({
-        name,
-        share,
-        otherLoad: sumBy([...shares.values()], other => other.serving) - share.serving,
-      })
+      const isLost = own.pool !== undefined && liveness.isLost(peer.name)
+      if (host !== undefined && !isLost) announced.push(host)
     }
     this.#takeNews(announced, pass.nowMs)
     const hosts = announced.map(host => {
@@ -237,13 +241,20 @@ export class ServicePlacement {
     }
   }
 
-  /** A host takes one replica at a time, also of different services. */
-  #mayMove({ hosts, pass }: View, world: World): boolean {
+  /**
+   * A worker never moves by itself, because its stop could end a job. A host takes one replica at a time, also of
+   * different services, unless another host has all.
+   */
+  #mayMove({ hosts, self, pass }: View, world: World): boolean {
+    const isVetoed = hosts.some(
+      host => host.share.vetoesMove && (host === self || !host.share.isUnstable),
+    )
+    if (isVetoed || self.share.pool === undefined) return false
+    if (hostWithAll(hosts) !== undefined) return pass.hasReached(this.#newsAtMs + URGENT_CALM_MS)
     const isStarting =
       pass.effects.some(effect => effect.kind === 'start') ||
       world.services.some(service => service.replicas.some(replica => replica.state === 'starting'))
-    const isVetoed = hosts.some(({ share }) => share.vetoesMove && !share.isUnstable)
-    return !isStarting && !isVetoed && pass.hasReached(this.#newsAtMs + CALM_MS)
+    return !isStarting && pass.hasReached(this.#newsAtMs + CALM_MS)
   }
 }
 
@@ -265,12 +276,6 @@ function failedToStop(view: View): number {
   const open = openPlaces(view)
   const equal = hosts.filter(host => leaveRankOf(host.share) === leaveRankOf(self.share))
   return Math.min(total(equal, 'failed') - open, self.share.failed - (open - total(equal, 'starting')))
-}
-
-function isAtRest({ hosts, number }: View): boolean {
-  const isBusy = ({ share }: Host) =>
-    share.starting + share.failed > 0 || (leaveRankOf(share) > 0 && share.serving > 0)
-  return total(hosts, 'serving') === number && !hosts.some(isBusy)
 }
 
 function drainCauseOf({ self: { name, share }, number }: View): Cause {

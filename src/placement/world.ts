@@ -51,7 +51,7 @@ export interface Share {
   readonly isSettling: boolean
   /** The host has often been away lately, or its starts have failed. It is last in line. */
   readonly isUnstable: boolean
-  /** No replica may move: a deploy is not complete, or the receiver has been seen to come and go. */
+  /** No replica may move: the version of a deploy is not proved, or the receiver has been seen to come and go. */
   readonly vetoesMove: boolean
 }
 
@@ -119,7 +119,7 @@ export interface OwnService
   readonly room: number
   /** See `Share`. Default 0. */
   readonly took?: number
-  /** A deploy has begun, and is not complete. A move could put an unproved version in place of a good one. */
+  /** A deploy has not proved its version yet, or has failed. A move could put an unproved version in place of a good one. */
   readonly isDeploying?: boolean
   /** The number from `muster scale`. It beats the limits and the traffic. */
   readonly override: number | undefined

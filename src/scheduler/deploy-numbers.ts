@@ -8,7 +8,7 @@ const NEW_MS = 30_000
 
 /** Knows whether this host has missed a deploy of one service. */
 export class DeployNumbers {
-  /** A deploy has begun, and none has become complete since. */
+  /** A deploy has begun or failed, and none has proved its version since. */
   isDeploying: boolean
   #took: number
   #complete: number

@@ -184,11 +184,31 @@ export class Scheduler {
     return this.#services.get(service)?.deploys.present(this.#deps.clock.wallMs()) ?? 0
   }
 
-  /** No replica moves while any host announces a deploy. A complete deploy also ends the announcement. */
+  /** No replica moves by itself while any host announces a deploy. A complete deploy also ends the announcement. */
   setDeploying(service: string, isDeploying: boolean): void {
     const deploys = this.#services.get(service)?.deploys
     if (deploys !== undefined) deploys.isDeploying = isDeploying
     this.wake()
+  }
+
+  /**
+   * Starts a replica if another host has at least two more. That host then drains one. Waits only if this agent has
+   * just started. @returns the name of the new replica
+   */
+  async takeReplica(service: string, signal?: AbortSignal): Promise<string | undefined> {
+    const isSettled = () => this.#isStopped || this.#shares.get(service)?.isSettling !== true
+    if (!isSettled()) {
+      const { promise, resolve } = deferred()
+      const stopChecking = this.#passes.add(() => isSettled() && resolve())
+      await promise
+      stopChecking()
+    }
+    if (signal?.aborted === true) return undefined
+    const names = () => this.#deps.supervisor.replicasOf(service).map(({ name }) => name)
+    const before = names()
+    this.#placement.allowMove(service)
+    this.#pass()
+    return names().find(name => !before.includes(name))
   }
 
   shareOf(service: string): Share | undefined {

@@ -252,6 +252,26 @@ test('with all replicas on one host, a bad version replaces only one, also in a 
   expect(await ring.versions()).toEqual(['v3'])
 })
 
+test('a deploy starts its canary on the host that has too few, and ends with an even spread', async () => {
+  await using tier = await Tier.open()
+  // Workers never move by themselves, so each move here is the deploy's.
+  const ring = new Ring(tier, 1, { scale: 4, pool: undefined })
+  await ring.untilRunning(4)
+  const [first, second] = [ring.hosts[0] as TierAgent, ring.addHost()]
+  await until(async () => /host-2.*scale\.web=\w*f1/.test(await tier.ask(ring.lb, 'members')))
+  const before = await pidsOn(first)
+
+  ring.putScript('echo no database; exit 1')
+  await expect(tier.ask(ring.lb, ...EVERYWHERE, '0')).rejects.toThrow(/host-2 failed: /)
+  expect(await pidsOn(first)).toEqual(before)
+
+  ring.putVersion('v2')
+  await tier.ask(ring.lb, ...EVERYWHERE, '0')
+  expect(await pidsOn(second)).toHaveLength(2)
+  await ring.untilRunning(4)
+  expect((await pidsOn(first)).filter(pid => !before.includes(pid))).toHaveLength(2)
+})
+
 test('a version that does not start replaces nothing, and no replica moves until a deploy is complete', {
   tags: 'long',
 }, async () => {

@@ -6,6 +6,8 @@ import type { FleetConfig, Service } from './parts.ts'
 const START_MS = 1_000
 /** A simulated start takes up to 30 % longer than the mean. */
 const START_MS_MAX = 1.3 * START_MS
+/** A host that has booted listens for this long. */
+const SETTLE_MS = 3_000
 
 /** Returns a fleet at rest, with the service `web`. */
 function fleetOf(hosts: number, web: Partial<Service>, config: Partial<FleetConfig> = {}): Fleet {
@@ -123,6 +125,45 @@ test.each([true, false])(
     expect(spreadOf(fleet)).toEqual([2, 2, 2])
   },
 )
+
+test('a host that has all replicas gives one to a host that has just booted, also if that comes and goes', () => {
+  const fleet = fleetOf(2, {})
+  const host = fleet.machine('m2')
+
+  for (let round = 0; round < 4; round++) {
+    host.switchOff()
+    fleet.clock.advance(15_000)
+    expect(spreadOf(fleet)).toEqual([3, 0])
+    host.boot()
+    fleet.clock.advance(SETTLE_MS + 1_000 + START_MS_MAX)
+    expect(host.replicas.serving('web')).toBe(1)
+    expect(countsDuring(fleet, 10_000).starts).toBe(0)
+    expect(spreadOf(fleet)).toEqual([2, 1])
+  }
+  expect(fleet.violations).toEqual([])
+})
+
+test('when a drain is undone, the other host has all replicas only for the time of a start', () => {
+  const fleet = fleetOf(2, {})
+  const host = fleet.machine('m2')
+
+  for (const isEmptied of [true, false]) {
+    host.isEmptied = isEmptied
+    host.agent?.wake()
+    fleet.clock.advance(isEmptied ? 10_000 : 500 + START_MS_MAX)
+    expect(host.replicas.serving('web')).toBe(isEmptied ? 0 : 1)
+  }
+})
+
+test('a worker does not move to even out the hosts', () => {
+  const fleet = fleetOf(2, { pool: undefined, min: 4, max: 4 })
+  fleet.machine('m2').switchOff()
+  fleet.clock.advance(60_000)
+
+  fleet.machine('m2').boot()
+
+  expect(countsDuring(fleet, 600_000)).toMatchObject({ starts: 0, stops: 0 })
+})
 
 test('one crash starts nothing elsewhere, and repeated crashes on one host do', () => {
   const fleet = fleetOf(3, {})

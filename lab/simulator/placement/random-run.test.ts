@@ -10,11 +10,11 @@ function problemsOf(seeds: readonly number[], trustsGossip = false): string[] {
 }
 
 test('after overlapping faults there are exactly N replicas, and no planned event leaves too few', () => {
-  expect(problemsOf([4, 5, 9, 12, 43, 224])).toEqual([])
+  expect(problemsOf([4, 5, 8, 9, 12, 224])).toEqual([])
 })
 
 test('without the asks before a drain, the same check finds a replica too few', () => {
-  expect(problemsOf([43], true)).toContainEqual(expect.stringContaining('a drain on'))
+  expect(problemsOf([8], true)).toContainEqual(expect.stringContaining('a drain on'))
 })
 
 test('a seed gives the same run each time', () => {

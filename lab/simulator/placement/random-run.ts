@@ -54,6 +54,8 @@ export function runPlacement(run: PlacementRun, onNews?: (line: string) => void)
     if (recoveryMs === undefined) return `after the storm, ${describe(fleet)}`
     for (let i = 0; i < SINGLE_EVENTS; i++) {
       if (!comesToRest(fleet)) return `replicas keep moving, and ${describe(fleet)}`
+      const crowded = fleet.config.services.find(service => isOnOneHost(fleet, service))
+      if (crowded !== undefined) return `at rest, one host has all replicas of ${crowded.name}`
       const check = floorCheck(fleet)
       begin(PLANNED)
       const isOver = () => check(begun.at(-1)) && director.running === 0 && fleet.isExact()
@@ -118,6 +120,15 @@ function comesToRest(fleet: Fleet): boolean {
     return fleet.clock.nowMs() - last.atMs >= REST_MS && fleet.isExact() && seeEachOther(fleet)
   }
   return fleet.ring.runUntil(isAtRest, REST_WITHIN_MS, 1_000) !== undefined
+}
+
+/** True if one host has all replicas of a pool, although another host could start one. */
+function isOnOneHost(fleet: Fleet, { name, pool }: Service): boolean {
+  const idle = fleet.hosts.filter(host => host.replicas.serving(name) === 0)
+  const hasPlace = idle.some(host => host.agent?.shares.get(name)?.room === 1)
+  return (
+    pool !== undefined && fleet.serving(name) > 1 && idle.length === fleet.hosts.length - 1 && hasPlace
+  )
 }
 
 function seeEachOther(fleet: Fleet): boolean {

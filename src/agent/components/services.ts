@@ -42,9 +42,10 @@ export function manageServices(
           ...(request.part === 'canary' && services.hasReplicas(service) && { hasRest: true }),
         }
       },
-      'POST /v1/deploy-step': ({ service, deploy, step }) => {
-        if (step === 'begun') scheduler.setDeploying(service, true)
-        else scheduler.finishedDeploy(service, deploy)
+      'POST /v1/deploy-step': async ({ service, deploy, step }) => {
+        if (step === 'move') await scheduler.takeReplica(service)
+        else if (step === 'complete') scheduler.finishedDeploy(service, deploy)
+        else scheduler.setDeploying(service, step === 'begun')
         return { step: 'noted' }
       },
       'GET /v1/rollout': ({ service }) => services.rollout(service),

@@ -268,14 +268,18 @@ export class HostServices {
       journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
       this.#forgetDrains()
     }
-    if (part === 'canary') this.#restartCanary(service)
-    else {
-      const proved = part === 'rest' ? this.#canaries.get(service) : undefined
-      this.#canaries.delete(service)
-      for (const name of names) if (name !== proved) supervisor.restart(name) // one after the other
-    }
     const template = this.#templateOf(service)
-    if (template !== undefined) this.#scaledRestarts.restart(template, request)
+    const canary = this.#canaries.get(service)
+    this.#canaries.delete(service)
+    if (part !== 'canary') {
+      const proved = part === 'rest' ? canary : undefined
+      for (const name of names) if (name !== proved) supervisor.restart(name) // one after the other
+      if (template !== undefined) this.#scaledRestarts.restart(template, deploy)
+    } else if (template === undefined) this.#restartCanary(service, canary)
+    else
+      this.#scaledRestarts.tryVersion(template, deploy, signal =>
+        this.#placeCanary(service, canary, signal),
+      )
     if (deploy !== undefined) this.#lastDeploys.set(service, { request, atMs: clock.nowMs() })
   }
 
@@ -295,12 +299,20 @@ export class HostServices {
       if (!changing.some(instance => instance.name === name)) supervisor.deferChange(name)
   }
 
-  /** Takes the canary of a failed deploy again, so that a second bad version costs no second replica. */
-  #restartCanary(service: string): void {
+  /** If this host has too few replicas, its canary is one more, and another host drains one. */
+  async #placeCanary(service: string, last: string | undefined, signal: AbortSignal): Promise<void> {
+    const isLastHere = this.#deps.supervisor.replicasOf(service).some(({ name }) => name === last)
+    const added = isLastHere ? undefined : await this.#deps.scheduler.takeReplica(service, signal)
+    if (added !== undefined) this.#canaries.set(service, added)
+    else if (!signal.aborted) this.#restartCanary(service, last)
+  }
+
+  /** @param last the canary of a failed deploy. It is taken again, so that a second bad version costs no second replica */
+  #restartCanary(service: string, last: string | undefined): void {
     const staying = this.#instancesOf(service).filter(({ isSurplus }) => isSurplus !== true)
     const names = staying.map(({ name }) => name).sort()
-    const canary = names.find(name => name === this.#canaries.get(service)) ?? names[0]
-    if (canary === undefined) return void this.#canaries.delete(service)
+    const canary = names.find(name => name === last) ?? names[0]
+    if (canary === undefined) return
     this.#canaries.set(service, canary)
     this.#deps.supervisor.restart(canary)
   }
