@@ -39,15 +39,18 @@ import {
   type Liveness,
   type MemberStates,
   NO_SITE_POOL,
+  type Outlier,
   type PoolLists,
   poolOf,
   type Reason,
   refusalOf,
   type Server,
+  serverKey,
   type Source,
   type WantedServer,
 } from '../pool/index.ts'
 import { FileRepair, isNotRunning } from './apply/file-repair.ts'
+import type { TrafficSample } from './apply/connection-limits.ts'
 import type { CheckChange } from './apply/decisions.ts'
 import type { Order, Preview, Reconciler } from './apply/reconciler.ts'
 import type { Author, Cause, Receipt } from './apply/receipts.ts'
@@ -97,12 +100,14 @@ export interface BalancerStatus {
     readonly staticServers: readonly StaticServerStatus[]
     /** True if the template has all of them `disabled`. */
     readonly isDisabled?: boolean | undefined
-    /** Retries since HAProxy's last start or reload. Updated every 5 s, less often from 1,000 servers. */
+    /** Retries since this agent's start or HAProxy's last reload. */
     readonly retries: number
     /** Number of requests that wait for a server. */
     readonly waiting: number
     /** How long a request may wait for a server (`hold.time`), ms. 0: requests do not wait. */
     readonly holdMs: number
+    /** True while requests wait longer than that, because the first server is starting. */
+    readonly isStarting?: boolean
     /** The answer that the pool's `tcp-check` expects. */
     readonly expects: string | undefined
   }[]
@@ -144,6 +149,8 @@ interface ServerListOptions {
   readonly members?: MemberStates
   /** The pools that take servers from lists. */
   readonly lists?: ReadonlyMap<string, PoolLists>
+  /** Maps a pool to the requests that a replica of its service works on at once. */
+  readonly concurrencies?: ReadonlyMap<string, number>
   /** Why the list may have changed, for the receipt. */
   readonly causes?: readonly Cause[]
 }
@@ -225,10 +232,34 @@ export class Balancer implements AsyncDisposable {
     const { reconciler } = this.#parts
     if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
     reconciler.decisions.table.lists = options.lists ?? new Map()
+    reconciler.limits.concurrencies = options.concurrencies ?? new Map()
     const valid = servers.slice(0, SERVERS_MAX).filter(server => this.#acceptServer(server))
     this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
     reconciler.setServers(valid, options.members, options.causes)
     this.wake()
+  }
+
+  /** Judges the servers by their traffic, and adapts their connection limits. Call it with each sample. */
+  addSample(sample: TrafficSample): void {
+    if (this.#parts.reconciler.sample(sample)) this.wake()
+  }
+
+  hasOutliers(): boolean {
+    return this.#parts.reconciler.decisions.guards.some(({ guard }) => guard === 'outlier')
+  }
+
+  /** Tells what outlier detection knows about a server. @param endpoint `ip:port` */
+  outlierStatus(
+    pool: string,
+    endpoint: string,
+  ): { verdict: Outlier | undefined; isAnswering: boolean } {
+    const { reconciler, clock } = this.#parts
+    const outliers = reconciler.decisions.table.guards.outliersOf(pool)
+    const key = serverKey(pool, endpoint)
+    return {
+      verdict: outliers?.verdictOf(key),
+      isAnswering: outliers?.isAnswering(key, clock.nowMs()) === true,
+    }
   }
 
   /**
@@ -247,6 +278,13 @@ export class Balancer implements AsyncDisposable {
   /** Reports the pool of each request that begins to wait for a server. Large uploads wait elsewhere. */
   onWait(listener: (pool: string) => void): () => void {
     return this.#parts.requestQueue.waitListeners.add(listener)
+  }
+
+  /** Lets requests wait longer than `hold.time`, because a server of these pools is starting. Call it each second. */
+  setStartingPools(pools: readonly string[]): void {
+    const { requestQueue, control } = this.#parts
+    requestQueue.setStartingPools(new Set(pools))
+    control.markStarting(pools).catch(() => undefined) // the next call tries again
   }
 
   /** Reports when a guard begins or stops acting. */
@@ -480,6 +518,7 @@ export class Balancer implements AsyncDisposable {
         isDisabled: reconciler.layout.staticServers()?.areDisabled(name),
         retries: reconciler.decisions.retries.get(name) ?? 0,
         waiting: requestQueue.countWaiting(name),
+        ...(requestQueue.isStarting(name) && { isStarting: true }),
         ...this.#poolInFile(name),
       })),
       reloads: reconciler.reloadCount,

@@ -8,6 +8,7 @@ import { ADDRESS_SENTENCES } from './addresses.ts'
 import type { CodedMessage, Sentences, TrafficNeed } from './codes.ts'
 import { CONTAINER_SENTENCES } from './containers.ts'
 import { age, count, ifKnown, quoteLine, say, share, size, utc } from './text.ts'
+import type { ReplaceCause } from '../supervisor/index.ts'
 import type { Cause } from '../placement/index.ts'
 
 /** A shell or a container engine reports a signal as 128 plus its number. */
@@ -40,6 +41,9 @@ const OTHER_KEY =
 const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
+const outlierFault = (cause: unknown) =>
+  cause === 'hung' ? 'holds requests and answers none' : 'answers with errors'
+
 /** Explains the states of servers and services, refused drains, and warnings. */
 export const REASONS: Sentences<CodedMessage, 'code'> = {
   ...ADDRESS_SENTENCES,
@@ -51,6 +55,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   unchecked: 'alive, waits for its first good check',
   unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
   'held-out': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
+  ejected: ({ cause }) => say`it ${outlierFault(cause)}, while others answer`,
   outdated: 'its host has missed a deploy; muster restart there admits it again',
   'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
   disabled: ({ place }) =>
@@ -102,9 +107,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'not-placed': 'HAProxy does not have it yet',
 
   'asked-to-stop': 'asked to stop',
+  'being-replaced': ({ cause }) => say`is replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
   exited: ({ status, orSignal, background, line, hasCrlf }) =>
     ifKnown`exit status ${status}, and process ${background} was left in the background and killed: the command must run in the foreground` ||
     say`${ifKnown`exit status ${status}` || 'ended, exit status unknown'}${ifKnown`, or ${orSignal}` || ifKnown` (${SIGNAL_STATUSES[say`${status}`]})`}${ifKnown`: ${quoteLine(line)}`}${hasCrlf === true ? CRLF : ''}`,
+  'stop-timeout': ({ timeoutMs }) =>
+    say`killed by SIGKILL, because it still ran ${age(timeoutMs)} after its stop signal`,
   killed: ({ signal, line }) =>
     say`killed by ${signal}${signal === 'SIGPIPE' ? IGNORE_PIPE : ''}${ifKnown`: ${quoteLine(line)}`}`,
   'out-of-memory': ({ line }) =>
@@ -133,6 +141,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'service-adopted': 'kept running while there was no agent',
   'service-restarted': ({ agoMs, failure }) =>
     say`was started again ${age(agoMs)} ago, after: ${failure}`,
+  'service-replaced': ({ agoMs, cause }) =>
+    say`was replaced ${age(agoMs)} ago${ifKnown`, because ${replaceCauseText(cause)}`}`,
   'service-changed': 'will be drained and restarted',
   'service-gone': 'not in the configuration any more; it will be drained and stopped',
 
@@ -185,6 +195,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     'cluster.balancer_key has changed, but this agent still uses the old key. To restart the agent: muster handover',
   'rpc-open': ({ address }) =>
     say`whoever reaches ${address}, so each user of this host, can read the ring key and change the ring by Serf's RPC. Set cluster.rpc_auth. Or remove cluster.rpc: Muster's own commands do not need it`,
+  'stop-killed': ({ service, timeoutMs }) =>
+    say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost. If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
   'stop-waits': ({ service, silent }) =>
     say`${service} is being stopped and waits for an answer from ${silent}`,
   'turn-waits': ({ service, member }) =>
@@ -299,12 +311,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     first === undefined
       ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
       : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
-  'checks-overloaded': ({ pool, concurrency }) =>
-    say`replicas of pool ${pool} have failed their health checks while they were full, so the others got even more. A check may wait behind the requests. Write balancer.pools.${pool}.max_connections: ${concurrency}, so that requests wait in the balancer`,
-  'hold-too-short': ({ pool, holdMs, startMs }) =>
-    startMs === undefined
-      ? say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`
-      : say`the first replica of pool ${pool} took about ${age(startMs)} to start, but requests wait only ${age(holdMs)}, so some have failed. Raise balancer.pools.${pool}.hold.time, or write min: 1`,
+  'cannot-hold': ({ pool }) =>
+    say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
   'cut-off': ({ isLinkDown }) =>
     say`this balancer is cut off from the network: ${isLinkDown ? 'its interface is down, or has no cable' : 'no server and no other balancer answers it'}. Check the cable and the switch`,
   'clock-differs': ({ ahead, behind, differenceMs }) =>
@@ -390,6 +398,12 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
 /** Explains what a guard of a pool does now. */
 export const GUARDS: Sentences<GuardReport, 'guard'> = {
   flapping: ({ server, forMs }) => say`${server} failed too often; traffic resumes in ${age(forMs)}`,
+  outlier: ({ server, pool, cause, isEjected, isConfirmed }) => {
+    const traffic = isEjected
+      ? say`it gets no new requests in pool ${pool}`
+      : say`it stays in pool ${pool}, because no other server does better, or too many are out`
+    return say`${server} ${outlierFault(cause)}: ${traffic}${isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
+  },
   'slow server': ({ server, pool, share: part }) =>
     say`${server} answers much slower than the others of pool ${pool}: it gets only ${share(part)} of its normal traffic`,
   'mass disappearance': ({ failed, of, pool }) =>
@@ -423,6 +437,13 @@ function nextOrder(retryInMs: number | undefined): string {
 
 function socketOutOfReach({ setting }: MissingSetting): string {
   return say`${setting} is missing in the template's section global: requests do not wait while no server is up, because HAProxy cannot open the agent's socket`
+}
+
+function replaceCauseText(cause: ReplaceCause | undefined): string | undefined {
+  if (cause?.code === 'memory-limit')
+    return say`it used ${size(cause.bytes)} of memory, and \`mem_limit\` is ${size(cause.limitBytes)}`
+  if (cause?.code === 'hung') return 'it hung'
+  return cause?.code === 'failing' ? 'it answered with errors' : undefined
 }
 
 /** Returns undefined for a cause that this version does not know. */

@@ -23,7 +23,7 @@ interface ScalingDeps extends CounterDeps {
   readonly peers: PeerQueries
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly overrides: Pick<Overrides, 'get'>
-  readonly balancer: Pick<Balancer, 'onWait' | 'status'>
+  readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
   /** Returns the balancer's pools in force. */
   readonly pools: () => Readonly<Record<string, ScaledSettings>>
   readonly onSettings: (listener: () => void) => () => void
@@ -197,6 +197,8 @@ export class Scaling {
   }
 
   #announce(): void {
+    const starting = [...this.#scalers].filter(([, scaler]) => scaler.isStarting())
+    this.#deps.balancer.setStartingPools(starting.map(([pool]) => pool))
     const demands = this.demands()
     const json = JSON.stringify(
       demands.map(({ pool, service, min, max, wanted, reason, troubles }) => [
@@ -219,7 +221,7 @@ export class Scaling {
   }
 }
 
-/** Counts the servers that run. In an overload, health checks wait behind the requests, and fail. */
+/** Counts the servers that run. In an overload, a server's backlog of connections can overflow, so that its checks fail. */
 function runningIn(servers: readonly ServerStatus[]): number {
   const isOverloaded = ({ liveness, reason }: ServerStatus) =>
     liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'held-out')

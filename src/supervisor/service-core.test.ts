@@ -73,7 +73,7 @@ test('a service is first drained, then gets its stop signal, and then all its pr
   expect(core.tick(3899)).toEqual([])
   expect(core.tick(3900)).toEqual([{ kind: 'signal', signal: 'SIGKILL', to: 'all' }])
   core.exited({ code: 'killed', signal: 'SIGKILL' }, 3901)
-  expect([core.state, core.reason]).toEqual(['stopped', { code: 'killed', signal: 'SIGKILL' }])
+  expect([core.state, core.reason]).toEqual(['stopped', { code: 'stop-timeout', timeoutMs: 3000 }])
 })
 
 test('a service is stopped in time, also if its drain never ends', () => {
@@ -145,4 +145,14 @@ test('an adopted service with another specification stays ready, because the new
   const core = coreOf({ ready })
   expect(kinds(core.adopted(0, true, true))).toEqual([])
   expect([core.state, core.nextTickMs()]).toEqual(['ready', undefined])
+})
+
+test('the kill of a hung service does not blame stop.timeout', () => {
+  const core = coreOf({ stop })
+  core.start()
+  core.spawned(0)
+  core.stop(0, { mayHang: true })
+  core.tick(stop.timeout)
+  core.exited({ code: 'killed', signal: 'SIGKILL' }, stop.timeout)
+  expect(core.reason).toEqual({ code: 'killed', signal: 'SIGKILL' })
 })

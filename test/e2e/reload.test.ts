@@ -74,6 +74,59 @@ test("SIGHUP reads the user's template again, and a wrong template or configurat
   expect(await ask(tier.site)).toBe('web-2')
 })
 
+test('a balancer serves the loopback port of its own host, and drains it before a restart', async () => {
+  await using tier = await Tier.open()
+  const ip = tier.ip(9) // the ring has another loopback address
+  const script = `http.createServer((_, r) => setTimeout(() => r.end(), 300)).listen(process.env.PORT, '${ip}')`
+  const web = { command: [process.execPath, '-e', script], port: 'auto', pool: 'web', ip }
+  const host = tier.balancer({}, { services: { web } }, PATIENT_CHECK)
+  await untilReady(host, ['lb'])
+  let isRestarted = false
+  const restart = tier.ask(host, 'restart', 'web').finally(() => (isRestarted = true))
+  do expect(await ask(tier.site)).toBe('status 200')
+  while (!isRestarted)
+  expect(await restart).toContain('web: ready, and gets requests of pool web')
+})
+
+test('after a failed apply, all old settings are in force, and a crash starts the old version', async () => {
+  await using tier = await Tier.open()
+  const command = [
+    process.execPath,
+    '-e',
+    'http.createServer((_, r) => r.end()).listen(process.env.PORT)',
+  ]
+  const host = tier.balancer(
+    {},
+    { services: { web: { command, port: 'auto', pool: 'web' } } },
+    PATIENT_CHECK,
+  )
+  const readyPid = async (not?: number) => {
+    const services = await eventually(
+      async () => (await host.status()).services.filter(({ name }) => name === 'web'),
+      ([web, other]) => web?.state === 'ready' && web.pid !== not && other === undefined,
+    )
+    return services[0]?.pid
+  }
+  const before = await readyPid()
+  const file = join(host.directory, 'muster.yaml')
+  const good = readFileSync(file, 'utf8')
+  const config = JSON.parse(good) as { services: { web: object }; balancer: object }
+  config.services.web = { ...config.services.web, command: 'exit 3' }
+  writeFileSync(
+    file,
+    JSON.stringify({ ...config, balancer: { ...config.balancer, max_connections: 321 } }),
+  )
+  await expect(tier.ask(host, 'apply')).rejects.toThrow('The previous configuration is in force again')
+  expect(await readyPid()).toBe(before)
+  expect(await tier.ask(host, 'status').catch(String)).toContain('web has failed with it')
+
+  await tier.exec('kill', '-9', String(before))
+  await readyPid(before)
+  writeFileSync(file, good)
+  expect(await tier.ask(host, 'plan')).toBe('HAProxy already has this configuration')
+  expect(await tier.ask(host, 'restart', 'web')).toContain('web: ready')
+})
+
 test('SIGHUP starts, changes and stops services without losing a request: new ones are ready before old ones are drained', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, PATIENT_CHECK)

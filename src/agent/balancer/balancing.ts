@@ -32,7 +32,7 @@ import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import type { AgentConfig, BalancerSettings, ProviderSettings } from '../../config/index.ts'
 import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
-import { type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
+import { concurrenciesIn, type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
 import {
   type Admission,
   admit,
@@ -50,6 +50,7 @@ import { copyAccessLog } from './copy-access-log.ts'
 import { AccessLogReader, TrafficCounts, TrafficMeter } from '../../diagnostics/index.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
+import { Metrics } from '../../metrics/index.ts'
 import { type GuestRefusal, type Warning, logWithSentences, toSentence } from '../../messages/index.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
@@ -71,6 +72,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly notableVisitors: () => Promise<NotableVisitors>
   readonly accessLog: AccessLogReader
+  readonly metrics: Metrics
 }
 
 /** The balancer's settings, with the text of the user's template. */
@@ -87,6 +89,7 @@ export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
   readonly traffic: TrafficMeter
+  readonly metrics: Metrics
   readonly countRequests: BalancerForDrains['countRequests']
   /** @throws RuntimeSocketError */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
@@ -118,6 +121,7 @@ export class Balancing implements BalancerForDrains {
     this.#deps = deps
     this.#settingsChanges = new Listeners('settings', deps.log)
     this.balancer = deps.balancer
+    this.metrics = deps.metrics
     this.countRequests = deps.countRequests
     this.serverStatistics = deps.serverStatistics
     this.drains = new BalancerDrains(this, deps)
@@ -138,7 +142,8 @@ export class Balancing implements BalancerForDrains {
     for (const { server, pool, forced } of this.drains.active())
       if (forced && pool === undefined && !members.has(server)) members.set(server, 'left')
     this.#invalidTagCount = ring?.invalidTagCount ?? 0
-    const options = { members, lists, causes, joinedAtMs: ring?.joinedAtMs }
+    const concurrencies = concurrenciesIn(this.#deps.serf.members())
+    const options = { members, lists, causes, concurrencies, joinedAtMs: ring?.joinedAtMs }
     const admitted = this.#withdrawRefused(servers)
     this.balancer.setServers(this.drains.markDrained(admitted), options)
     this.#rememberUsedPools(admitted)
@@ -487,8 +492,20 @@ export async function startBalancing(
     serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),
     notableVisitors: () => haproxy.notableVisitors(paths, clock),
     accessLog: new AccessLogReader(supervisor, balancer),
+    metrics: new Metrics({
+      clock,
+      log,
+      balancer,
+      serverCounters: () => haproxy.serverCounters(paths, clock, endpointsOf),
+      longSessions: () => haproxy.longSessions(paths, clock),
+    }),
   })
   scope.defer(balancer.onReceipt(receipt => void balancing.recordStarts(receipt)))
+  scope.defer(
+    balancing.metrics.onSample(({ serverSpanMs: spanMs, servers, pools }) => {
+      if (spanMs > 0) balancing.balancer.addSample({ spanMs, servers, pools })
+    }),
+  )
   await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained
   scope.defer(balancing.drains.start())
   scope.defer(providers.onChange(causes => balancing.updateServers(causes)))

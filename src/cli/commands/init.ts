@@ -14,7 +14,7 @@ import { balancerCommand, nextCommand } from '../init/next-command.ts'
 import { DEFAULTS, defaultPort, type InitOptions, parseScale } from '../init/options.ts'
 import type { Setup } from '../init/plan.ts'
 import { READY_OPTIONS } from '../init/sentences.ts'
-import { waitForStart } from '../init/start.ts'
+import { waitForHolders, waitForStart } from '../init/start.ts'
 import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { EXIT } from '../output/exit.ts'
 import { scaleTextWithWarnings } from '../output/scale-text.ts'
@@ -29,6 +29,7 @@ import {
 import { waitAndReport } from './restart.ts'
 import { startUnit } from '../host/systemd.ts'
 import { toInteger } from '../options/to-integer.ts'
+import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 
@@ -43,6 +44,11 @@ export const command: CommandSpec = {
     option('--own-settings', 'a further balancer does not copy the settings of the first one'),
     option('--run <COMMAND>', 'the command that starts the application'),
     option('--dir <DIR>', 'the directory of the application (default: the current one)'),
+    listOption(
+      '--env-file <FILE>',
+      "a file with the application's variables, such as .env in its directory",
+    ),
+    option('--release <COMMAND>', 'a command that runs once before each deploy, such as a migration'),
     option(
       '--port <PORT>',
       'the port of the application (default: 3000); auto: it reads the variable PORT',
@@ -106,8 +112,10 @@ async function runInit(typed: TypedOptions): Promise<void> {
       'stopped and disabled haproxy.service: it had no frontend, and balancers of Muster have their own HAProxy',
     )
   const isBroken = isStarted && !(await reportStart(setup))
-  const hasHttps = isStarted && setup.domain.length > 0 && (await waitForCertificates(socketOf({})))
-  if (setup.balancer)
+  const isHeld = !isStarted || setup.address.length === 0 || (await reportHolders())
+  const hasHttps =
+    isStarted && isHeld && setup.domain.length > 0 && (await waitForCertificates(socketOf({})))
+  if (setup.balancer && isHeld)
     printMessage(`the site: ${hasHttps ? `https://${setup.domain[0]}/` : siteUrl(setup)}`)
   if (hasHttps)
     printMessage(`HTTP answers, too. To redirect it, set redirect_to_https in ${CONFIG_FILE}`)
@@ -143,7 +151,17 @@ async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
   const dir = resolve(shellDirectory(), typed.dir ?? '.')
   const balancer =
     typed.balancer === true || [typed.listen, typed.domain, typed.address].some(given => given?.length)
-  const options = { ...DEFAULTS, ...typed, ...(await givenKeys(typed)), balancer, port, scale, dir }
+  const envFile = (typed.envFile ?? []).map(path => resolve(dir, path))
+  const options = {
+    ...DEFAULTS,
+    ...typed,
+    ...(await givenKeys(typed)),
+    balancer,
+    port,
+    scale,
+    dir,
+    envFile,
+  }
   if (balancer || options.run !== undefined) return options
   if (process.stdin.isTTY) return { ...options, ...(await askQuestions(options)) }
   if (typed.keyFile === '-' && process.stderr.isTTY) {
@@ -165,6 +183,14 @@ async function reportStart({ run, scale, hasBalancer }: Setup): Promise<boolean>
   if (!hasBalancer) printMessage('the ring has no balancer yet')
   if (!isReady) printMessage(await repairText())
   return isReady
+}
+
+/** @returns false if a shared address has no holder */
+async function reportHolders(): Promise<boolean> {
+  const problems = await waitForHolders(socketOf({}))
+  for (const problem of problems) printMessage(printable(problem))
+  if (problems.length > 0) process.exitCode = EXIT.failed
+  return problems.length === 0
 }
 
 /** Other hosts may run all replicas, and this one may be unable to run the number alone. */

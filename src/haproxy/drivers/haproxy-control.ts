@@ -5,6 +5,7 @@ import type { ObservedServer } from '../../pool/index.ts'
 import { BindError, RuntimeSocketError } from '../config/errors.ts'
 import { type Attachment, type Attachments, parseShown, type Reference } from '../file/attachments.ts'
 import { bindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
+import { startingCommand } from '../file/lua.ts'
 import {
   assertSuccess,
   type Command,
@@ -13,7 +14,7 @@ import {
   parseServersState,
   payloadOf,
 } from '../runtime/commands.ts'
-import { addStatistics, SHOW_STATISTICS, showStatisticsOf } from '../runtime/statistics.ts'
+import { addStatistics, showStatisticsOf } from '../runtime/statistics.ts'
 import {
   assertAccepted,
   checkConfig,
@@ -101,18 +102,16 @@ export class HaproxyControl {
    * @throws RuntimeSocketError
    */
   async observe(
-    withStatistics: boolean | ReadonlySet<string>,
+    withStatistics: ReadonlySet<string> = new Set(),
   ): Promise<{ readonly workerPid: number; readonly servers: ReadonlyMap<string, ObservedServer> }> {
     return this.#withSession(async session => {
-      const [workerPid, shown, stat] = await Promise.all([
+      const [workerPid, shown] = await Promise.all([
         pidOf(session),
         session.command('show servers state'),
-        withStatistics === true ? session.command(SHOW_STATISTICS) : undefined,
       ])
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const servers = parseServersState(shown)
-      if (stat !== undefined) addStatistics(servers, stat)
-      const more = typeof withStatistics === 'boolean' ? [] : showStatisticsOf(withStatistics, shown)
+      const more = withStatistics.size === 0 ? [] : showStatisticsOf(withStatistics, shown)
       for (const answer of await Promise.all(more.map(line => session.command(line))))
         addStatistics(servers, answer)
       return { workerPid, servers }
@@ -134,6 +133,13 @@ export class HaproxyControl {
         this.#log.debug({ command: commandLine(command) }, 'sent to HAProxy')
       for (const [i, command] of commands.entries()) assertSuccess(command, replies[i] ?? '')
     })
+  }
+
+  /** Tells the current worker that a server of these pools is starting. Can be called at any time. @throws RuntimeSocketError */
+  async markStarting(pools: readonly string[]): Promise<void> {
+    if (pools.length === 0) return
+    const lines = ['experimental-mode on', ...pools.map(startingCommand)] // version 2.6 needs it for `set var`
+    await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 
   /** Asks the worker what it has loaded from these files. @throws RuntimeSocketError */
