@@ -24,7 +24,8 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   const successor = deps.instances.find(({ difference }) => difference === undefined)
   const report = (why: Rollout, more: Partial<RolloutReport> = {}): RolloutReport => {
     const state = why.code === 'rollout-done' ? 'done' : 'running'
-    return { service: name, state, sentence: toSentence(why), why, output: [], ...more }
+    const instance = successor?.instance?.id
+    return { service: name, state, sentence: toSentence(why), why, output: [], instance, ...more }
   }
   if (successor === undefined) {
     const { warning, instances } = deps

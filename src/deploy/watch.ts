@@ -10,12 +10,14 @@ const ERROR_SHARE_MIN = 0.05
 const TIMES_OTHERS = 3
 /** With little traffic, a version that fails most of its few requests is watched for this much longer. */
 const DOUBT_MS = 60_000
+const REPLACED =
+  'the new instance was replaced during the watch, for example because of errors or a hang. To see why: muster history'
 
 /**
- * Watches a new version: it must not crash, be ejected, or answer many more errors than the other servers.
+ * Watches a new version: it must not crash, be ejected or replaced, or answer many more errors than the other servers.
  * @param before the outcome of its restart
  * @param signal ends the watch early
- * @returns the last outcome, and a sentence if there were too many errors
+ * @returns the last outcome, and a sentence if the version is bad although it runs
  */
 export async function watchNewVersion(
   target: Target,
@@ -33,6 +35,9 @@ export async function watchNewVersion(
     const next = await waitForRollout(target, signal)
     if (signal.aborted) break // `next` says `running`, but the restart is complete
     outcome = next
+    // An ejected instance can be replaced between two looks. Its successor's counts begin at 0.
+    if (outcome.state === 'done' && outcome.instance !== before.instance)
+      return { outcome, problem: REPLACED }
     if (before.traffic === undefined || outcome.traffic === undefined) continue
     problem = errorProblem(before.traffic, outcome.traffic)
     untilMs = watchedAtMs + (isInDoubt(before.traffic, outcome.traffic) ? DOUBT_MS : 0)

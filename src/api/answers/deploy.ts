@@ -19,6 +19,7 @@ export const RolloutReport = z
     sentence: text.describe('Says what is still missing, or why it failed.'),
     why: Why.describe('`sentence` as a code.'),
     output: texts.describe('The last lines of output of an instance that failed.'),
+    instance: text.optional().describe('Identifies one new instance, as soon as that runs.'),
     traffic: TrafficReport.optional().describe(
       "Requests of one new instance since HAProxy's last reload, on all balancers. Only if it is in traffic, or ejected.",
     ),

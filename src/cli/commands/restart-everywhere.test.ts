@@ -219,6 +219,14 @@ test('after Ctrl-C in the watch, no other replica of the host follows the canary
   expect(parts).toEqual(['canary'])
 })
 
+test('a canary that is replaced between two looks has failed', async () => {
+  let instances = 0
+  const { script, parts } = oneHostWithReplicas(() => ({ ...READY, instance: `${instances++}` }))
+  const { run } = await standUp(script)
+  expect((await run()).stderr).toContain('web-1 failed: the new instance was replaced')
+  expect(parts).toEqual(['canary'])
+})
+
 test('a canary that fails its few requests is watched until it has five errors', async () => {
   let errors5xx = 0
   const { script, parts } = oneHostWithReplicas(() => {
