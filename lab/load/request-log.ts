@@ -16,6 +16,8 @@ export type Outcome =
       readonly error: string
       readonly mayHaveRun: boolean
       readonly server?: string | undefined
+      /** This process was at its own limit, so the site has never seen the request. */
+      readonly isUnsent?: boolean
     }
 
 export type BadOutcome = Extract<Outcome, { readonly kind: 'bad' }>
@@ -40,6 +42,8 @@ export interface Failure {
 /** The counts of a whole run. */
 export interface LoadStats extends ActStats {
   readonly inFlight: number
+  /** Requests that this process could not send. They are neither `sent` nor `lost`. */
+  readonly unsent: number
   /** Good answers in the last complete second. */
   readonly perSecond: number
   /** Good answers for each server, by the name that the server gives itself. */
@@ -95,8 +99,8 @@ interface InFlight {
 }
 
 /**
- * Records the requests of one run. It does no I/O: time is an argument. Every request ends as
- * good, lost or unknown, and belongs to the act in which it was sent.
+ * Records the requests of one run. It does no I/O: time is an argument. Every sent request ends
+ * as good, lost or unknown, and belongs to the act in which it was sent.
  *
  * A kill explains only failures of requests that a proxy must not repeat. These are POSTs, since
  * their server is not known, and WebSocket messages to the killed server or over a connection
@@ -122,6 +126,7 @@ export class RequestLog {
   #slow = 0
   #slowOwn = 0
   #unexecuted = 0
+  #unsent = 0
 
   /**
    * @param run prefix for all ids of this run, so that several runs can use the same server
@@ -210,6 +215,7 @@ export class RequestLog {
     const request = this.#inFlight.get(sequence)
     if (request === undefined) return
     this.#inFlight.delete(sequence)
+    if (outcome.kind === 'bad' && outcome.isUnsent === true) return this.#recordUnsent(request)
     const { kind, sentAtMs, act, killed } = request
     const tookMs = nowMs - sentAtMs
     act.counts[kind].histogram.record(tookMs)
@@ -272,6 +278,7 @@ export class RequestLog {
     return {
       ...statsOf(total),
       inFlight: this.#inFlight.size,
+      unsent: this.#unsent,
       perSecond: this.#thisSecond.goodBefore,
       byServer: Object.fromEntries([...this.#byServer].map(([server, { good }]) => [server, good])),
       acts: this.#acts.map(statsOf),
@@ -280,6 +287,12 @@ export class RequestLog {
       slowOwn: this.#slowOwn,
       unexecuted: this.#unexecuted,
     }
+  }
+
+  #recordUnsent({ act, kind, killed }: InFlight): void {
+    this.#unsent++
+    act.counts[kind].sent--
+    if (killed.length > 0) act.counts[kind].atKills--
   }
 
   #recordGood(sequence: number, request: InFlight, server: string | undefined, nowMs: number): void {

@@ -9,8 +9,12 @@ const LAG_P99_MS_MAX = 20
  * @returns the reasons why it does not, as sentences
  */
 export function findObjections(stats: LoadStats): string[] {
-  const { sent, good, lost, doubled, unknown, atKills, unexecuted } = stats
+  const { sent, good, lost, doubled, unknown, atKills, unexecuted, unsent } = stats
   const objections: string[] = []
+  if (unsent > 0)
+    objections.push(
+      `muster prove could not send ${unsent} of its requests, because too many were in flight. Use a lower --rate`,
+    )
   if (sent === 0 || good + unexecuted === 0)
     objections.push('no request was answered, so nothing is proved')
   if (lost > 0)

@@ -30,7 +30,7 @@ export const command: CommandSpec = {
     option('--url <URL>', 'the site, http or https; a status from 200 to 399 is a good answer'),
     option(
       '--rate <N>',
-      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 300, scale and address 20)`,
+      `requests per second of each kind, 1 to ${RATE_MAX} (default: 50, scenarios 100, scale and address 20)`,
     ),
     option('--kinds <LIST>', `some of ${KINDS.join(',')} (default: close,keep-alive, scenarios all)`),
     option(
@@ -95,14 +95,17 @@ closes without an answer, as browsers do), and websocket (messages that are echo
   doubled   a POST that ran twice, according to the servers' ledgers, or a message with two echoes
   unknown   a request in flight at a kill or freeze that must not be repeated: a POST, or a WebSocket message to that server
 
+A request that muster prove cannot send, because too many are in flight, is not lost. The run then ends with "not proved":
+use a lower --rate.
+
 With -o json, the output of COMMAND goes to standard error.
 COMMAND can also use the unix socket in ${SOCKET_VARIABLE}: each line, such as "mark NAME", is answered with "ok" or an error.
 
-Exit status: 0 if COMMAND succeeded, no request was lost or doubled, and all unknown ones were in flight at a kill or freeze;
-1 otherwise; 2 wrong usage; 130 interrupted, with the results so far. More: docs/proving.md`,
+Exit status: 0 if COMMAND succeeded, all requests were sent, none was lost or doubled, and all unknown ones were in flight
+at a kill or freeze; 1 otherwise; 2 wrong usage; 130 interrupted, with the results so far. More: docs/proving.md`,
   examples: [
     'muster prove --url http://10.0.0.1/ --kinds close,keep-alive,post --ledger /srv/executed -- ./deploy.sh',
-    'muster prove churn --duration 10m --rate 300 --seed 7',
+    'muster prove churn --duration 10m --seed 7',
     'muster prove scale --hosts 2 --hosts-balance',
     'muster prove address --faults --times 3 --seed 7',
   ],

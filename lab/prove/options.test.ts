@@ -42,7 +42,7 @@ test('a command is what stands behind --, whatever it looks like', () => {
 test('scenarios have defaults of their own', () => {
   expect(parseProve(['churn', '--seed', '7'])).toMatchObject({
     kind: 'scenario',
-    rate: 300,
+    rate: 100,
     durationMs: 60_000,
     seed: 7,
     kinds: ['close', 'keep-alive', 'post', 'browser', 'websocket'],

@@ -211,7 +211,7 @@ function scenarioOf(
   return {
     kind: 'scenario',
     scenario,
-    ...shared(typed, 300, kindsOf(typed.kinds ?? KINDS.join(','))),
+    ...shared(typed, 100, kindsOf(typed.kinds ?? KINDS.join(','))),
     durationMs: durationOf('duration', typed.duration ?? '60s', 10_000),
     template: templateOf(typed.template, scenario),
     seed: toInteger('seed', typed.seed, 0, SEED_MAX),

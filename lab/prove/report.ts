@@ -106,7 +106,9 @@ export function present(findings: Findings, format: Format): void {
   if (stats.failures.length > LISTED_MAX)
     printMessage(`… and ${stats.failures.length - LISTED_MAX} more; -o json lists them`)
   for (const note of notes) printMessage(`note: ${printable(note)}`)
-  for (const objection of objections) printMessage(`failed: ${printable(objection)}`)
+  // Unsent requests are one objection. If it is the only one, the site has done nothing wrong.
+  const verdict = stats.unsent > 0 && objections.length === 1 ? 'not proved' : 'failed'
+  for (const objection of objections) printMessage(`${verdict}: ${printable(objection)}`)
   if (objections.length > 0) return
   const unknown =
     stats.unknown === 0

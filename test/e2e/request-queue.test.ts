@@ -7,7 +7,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 const FROZEN_MS = 8_000
 /** Requests may wait longer than by default, because a busy machine needs time to start a server. */
 const PATIENT = { hold: { time: '30s' }, timeouts: { server: '60s' } }
-const NOTHING = { lost: 0, doubled: 0, failures: [] }
+const NOTHING = { lost: 0, unsent: 0, doubled: 0, failures: [] }
 
 test.each(['slots', 'named'])(
   'when the only server is killed and restarts 1.5 s later, no request is lost and no POST runs twice (template %s)',
@@ -37,9 +37,10 @@ test.each(['slots', 'named'])(
       () => load.stats().good,
       now => now > good + 200,
     )
-    const { lost, doubled, failures, latencies } = await verdictOn(tier, load)
+    const { lost, unsent, doubled, failures, latencies } = await verdictOn(tier, load)
     expect({
       lost,
+      unsent,
       doubled,
       failures: failures.filter(failure => failure.countedAs === 'lost'),
     }).toEqual(NOTHING)
@@ -77,10 +78,13 @@ test('when all servers of a site with 600 requests a second are frozen for 8 s, 
   await Promise.all(processes.map(process => tier.signal(process, 'CONT')))
   load.killEnds()
   for (const name of names) await load.untilServed(name)
-  const { lost, doubled, failures, latencies } = await verdictOn(tier, load)
-  expect({ lost, doubled, failures: failures.filter(failure => failure.countedAs === 'lost') }).toEqual(
-    NOTHING,
-  )
+  const { lost, unsent, doubled, failures, latencies } = await verdictOn(tier, load)
+  expect({
+    lost,
+    unsent,
+    doubled,
+    failures: failures.filter(failure => failure.countedAs === 'lost'),
+  }).toEqual(NOTHING)
   expect(latencies.maxMs).toBeGreaterThan(FROZEN_MS / 2)
   expect((await memoryMb('VmHWM')) - beforeMb).toBeLessThan(100)
 })

@@ -4,7 +4,7 @@ import type { Clock } from '../../../src/base/index.ts'
 import { isPost, type Kind } from '../kinds.ts'
 import type { Outcome } from '../request-log.ts'
 import type { LoadSettings } from './load-config.ts'
-import { errorOutcome, headerOf, type RequestRecorder } from './recorder.ts'
+import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './recorder.ts'
 
 /**
  * Kept connections are closed after this idle time. It is shorter than a proxy's timeout, so
@@ -44,8 +44,9 @@ export class HttpClients {
     if (this.#inFlight.size < this.#settings.inFlightMax) return this.#perform(kind, sequence, isKept)
     this.#recorder.finish(sequence, {
       kind: 'bad',
-      error: 'not sent: too many in flight',
+      error: 'too many in flight',
       mayHaveRun: false,
+      isUnsent: true,
     })
   }
 
@@ -149,5 +150,6 @@ function connectionError(
   request: http.ClientRequest,
 ): Outcome {
   const wasConnected = failure.syscall !== 'connect' && request.socket !== null
-  return { kind: 'bad', error: failure.code ?? failure.message, mayHaveRun: wasConnected }
+  const error = failure.code ?? failure.message
+  return { kind: 'bad', error, mayHaveRun: wasConnected, isUnsent: isOwnLimit(failure) }
 }

@@ -23,7 +23,7 @@ export interface LoadConfig {
    */
   readonly echo?: boolean
   /**
-   * Limits memory and file descriptors. Further requests are not sent and count as lost. Default
+   * Limits memory and file descriptors. Further requests count as `unsent`. Default
    * 5,000.
    */
   readonly inFlightMax?: number

@@ -1,12 +1,14 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { seededRandom, systemClock } from '../../../src/base/index.ts'
+import { findObjections } from '../verdict.ts'
 import { startLoad } from './load.ts'
 import type { LoadConfig } from './load-config.ts'
 
 const deps = { clock: systemClock, random: seededRandom(7) }
+const PATIENT = { timeout: 120_000, interval: 5 }
 type Handler = (request: IncomingMessage, response: ServerResponse, nth: number) => void
 
 async function listen(
@@ -110,4 +112,24 @@ test('a browser repeats a POST whose kept connection closes without an answer, a
   while (executed.length === new Set(executed).size) await load.untilServed('web-1')
   expect(await load.stop()).toMatchObject({ lost: 0 })
   expect(load.reconcile(executed).doubled).toHaveLength(executed.length - new Set(executed).size)
+})
+
+test('requests that the prover cannot send are not lost, but the run proves nothing', async () => {
+  const held: (() => void)[] = []
+  await using site = await listen((request, response) => held.push(() => response.end(idOf(request))))
+  const load = startLoad({ ...site.config, inFlightMax: 5 }, deps)
+  await vi.waitUntil(() => held.length === 5 && load.stats().unsent > 0, PATIENT)
+  const stopped = load.stop()
+  for (const answer of held) answer()
+  const stats = await stopped
+  expect(stats).toMatchObject({ sent: 5, good: 5, lost: 0, failures: [] })
+  expect(findObjections(stats)).toEqual([expect.stringMatching(/could not send .* --rate/)])
+})
+
+test('a site that stops answering loses the requests that were sent, also if others could not be sent', async () => {
+  await using site = await listen(() => {})
+  const load = startLoad({ ...site.config, inFlightMax: 5, timeoutMs: 200 }, deps)
+  await vi.waitUntil(() => load.stats().unsent > 0, PATIENT)
+  const stats = await load.stop()
+  expect(findObjections(stats)).toContain(`${stats.sent} requests were lost`)
 })

@@ -22,6 +22,11 @@ export function errorOutcome(status: number, server: string | undefined): BadOut
   }
 }
 
+/** True if a connection has failed because this process has no file descriptor or no port left. */
+export function isOwnLimit({ code = '' }: { readonly code?: string }): boolean {
+  return ['EMFILE', 'ENFILE', 'EADDRNOTAVAIL'].includes(code)
+}
+
 /** Returns a header of an answer. Undefined if it is missing. */
 export function headerOf({ headers }: IncomingMessage, name: string): string | undefined {
   const value = headers[name]

@@ -1,7 +1,7 @@
 import { WebSocket } from 'ws'
 import type { BadOutcome } from '../request-log.ts'
 import type { LoadSettings } from './load-config.ts'
-import { errorOutcome, headerOf, type RequestRecorder } from './recorder.ts'
+import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './recorder.ts'
 
 const ECHO_BYTES_MAX = 64 * 1024
 /** The status code for a normal closure, RFC 6455 section 7.4.1. */
@@ -124,6 +124,7 @@ export class SocketClient {
     let refusal: BadOutcome | undefined
     let error = 'connection closed'
     let wasConnected = true
+    let isUnsent = false
     socket.on('upgrade', answer => {
       this.#server = headerOf(answer, serverHeader) ?? ''
       this.#atKill = this.#deps.isBeingKilled(this.#server)
@@ -137,10 +138,11 @@ export class SocketClient {
     socket.on('error', (failure: Error & { code?: string; syscall?: string }) => {
       error = failure.code ?? failure.message
       wasConnected = failure.syscall !== 'connect'
+      isUnsent = isOwnLimit(failure)
     })
     socket.on('close', code =>
       this.#handleClose(
-        refusal ?? { kind: 'bad', error: `${error} (${code})`, mayHaveRun: wasConnected },
+        refusal ?? { kind: 'bad', error: `${error} (${code})`, mayHaveRun: wasConnected, isUnsent },
       ),
     )
   }

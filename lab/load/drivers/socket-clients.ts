@@ -7,8 +7,8 @@ import { SocketClient, type SocketDeps } from './socket-client.ts'
 const MESSAGES_PER_SOCKET = 10
 const SOCKETS_MAX = 500
 /**
- * Pause after a connection could not be opened. Without it, there would be a new try at every
- * tick.
+ * Pause after a connection could not be opened. Only a message tries earlier. Without it, there
+ * would be a new try at every tick.
  */
 const RETRY_MS = 200
 const STOP_POLL_MS = 20
@@ -47,16 +47,14 @@ export class SocketClients {
   }
 
   /**
-   * Sends one message over the next connection. If there is none, the message counts as lost.
+   * Sends one message over the next connection. If there is none, the message opens one. So only
+   * the site can make it fail.
    */
   send(): void {
     const open = [...this.#clients].filter(client => client.isOpen)
     const usable = open.length > 0 ? open : this.#usable()
-    const client = usable[this.#sent++ % usable.length]
-    if (client !== undefined) return client.send()
-    const { recorder } = this.#deps
-    const outcome = { kind: 'bad', error: 'not sent: no WebSocket is open', mayHaveRun: false } as const
-    recorder.finish(recorder.start('websocket'), outcome)
+    const client = usable[this.#sent++ % usable.length] ?? this.#open()
+    client.send()
   }
 
   /** Closes connections whose time is over, and opens new ones. */
@@ -105,9 +103,11 @@ export class SocketClients {
     return [...this.#clients].filter(client => client.acceptsMessages)
   }
 
-  #open(): void {
+  #open(): SocketClient {
     const lifeMs = this.#settings.socketLifeMs * (0.5 + 0.5 * this.#random.float())
-    this.#clients.add(new SocketClient(this.#url, lifeMs, this.#settings, this.#deps))
+    const client = new SocketClient(this.#url, lifeMs, this.#settings, this.#deps)
+    this.#clients.add(client)
+    return client
   }
 
   #remove(client: SocketClient): void {

@@ -116,7 +116,7 @@ test('messages on a broken connection are unknown only if its own server was bei
   expect(stats.unknown).toBeLessThanOrEqual(stats.atKills)
 })
 
-test('a server without WebSockets is tried again only after a pause, and every try is lost', async () => {
+test('a server without WebSockets loses every message, and its answer is the reason', async () => {
   const server = createServer((_request, response) => response.writeHead(404).end())
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
@@ -124,7 +124,9 @@ test('a server without WebSockets is tried again only after a pause, and every t
     { url, rates: { websocket: 20 } },
     { clock: systemClock, random: seededRandom(3) },
   )
-  await vi.waitUntil(() => load.stats().failures.some(({ what }) => what === 'status 404'), PATIENT)
-  expect((await load.stop()).good).toBe(0)
+  await vi.waitUntil(() => load.stats().lost > 10, PATIENT)
+  const stats = await load.stop()
+  expect(stats).toMatchObject({ lost: stats.sent, unsent: 0 })
+  expect(new Set(stats.failures.map(({ what }) => what))).toEqual(new Set(['status 404']))
   server.close()
 })
