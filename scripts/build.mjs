@@ -11,6 +11,7 @@ const input = {
   main: 'src/cli/main.ts',
   ledger: 'src/ledger/index.ts',
   webapp: 'examples/webapp/main.ts',
+  'scale-app': 'lab/harness/scale-app.ts',
   'transfer-app': 'lab/harness/transfer-app.ts',
   'workers-app': 'lab/harness/workers-app.ts',
 }

@@ -11,6 +11,8 @@ export const MUSTER = join(ROOT, 'bin/muster')
 export const WEBAPP = join(ROOT, 'dist/webapp.js')
 /** An application with worker slots, which needs almost no processor. */
 export const WORKERS_APP = join(ROOT, 'dist/workers-app.js')
+/** An application with worker slots and WebSockets, which hangs after a signal. */
+export const SCALE_APP = join(ROOT, 'dist/scale-app.js')
 /** An application with long downloads and uploads. */
 export const TRANSFER_APP = join(ROOT, 'dist/transfer-app.js')
 /** An application without sessions, which starts faster. */

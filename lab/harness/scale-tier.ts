@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { HostEngines } from './host-engines.ts'
 import { type Machine, MachineTier } from './machine-tier.ts'
 import { Machines } from './machines.ts'
+import { HELD, HUNG_TITLE } from './scale-app-terms.ts'
 
 export interface ScaleTierConfig {
   /** The number of hosts that have the service `web`. */
@@ -52,12 +53,25 @@ export class ScaleTier extends MachineTier {
     return `http://${this.machines.network.siteIpOf(host)}:${this.ports.site}/`
   }
 
-  /** Counts the processes of the application on a machine, in containers or not. Asks no agent. */
-  replicasOn({ host }: Machine): number {
-    if (!this.machines.hasPower(host)) return 0
-    const all = this.machines.processes(host).list()
-    return all.filter(({ argv: [program, script] }) => program === this.node && script === this.webapp)
-      .length
+  /** Counts the processes of the application on a machine, in containers or not. A hung one does not count. Asks no agent. */
+  replicasOn(machine: Machine): number {
+    return this.#pidsOn(machine, this.node, this.webapp).length
+  }
+
+  /** Lets one replica of a machine hang. Needs `SCALE_APP`. */
+  async hangReplica(machine: Machine): Promise<void> {
+    const [pid] = this.#pidsOn(machine, this.node, this.webapp)
+    if (pid === undefined) throw new Error(`${machine.name} has no replica`)
+    await this.signal(pid, 'USR2', machine.host)
+  }
+
+  hasHungReplica(machine: Machine): boolean {
+    return this.#pidsOn(machine, HUNG_TITLE).length > 0
+  }
+
+  /** The ids of the requests and WebSockets that hung replicas have held, by their own account. */
+  held(): string[] {
+    return this.executed().flatMap(line => (line.startsWith(HELD) ? line.slice(HELD.length) : []))
   }
 
   /** Asks a machine's Docker engine how many containers run. Undefined without an engine. */
@@ -76,6 +90,13 @@ export class ScaleTier extends MachineTier {
 
   protected override async beforeAgent(machine: Machine): Promise<void> {
     if (this.hosts.includes(machine)) await this.#engines?.start(machine.host)
+  }
+
+  #pidsOn({ host }: Machine, ...command: string[]): number[] {
+    const all = this.machines.hasPower(host) ? this.machines.processes(host).list() : []
+    return all
+      .filter(({ argv }) => command.every((word, index) => argv[index] === word))
+      .map(({ pid }) => pid)
   }
 
   async #startAll(): Promise<void> {

@@ -16,6 +16,8 @@ export type Outcome =
       readonly error: string
       readonly mayHaveRun: boolean
       readonly server?: string | undefined
+      /** Only for a WebSocket message: the id of the request that has opened its connection. */
+      readonly socketId?: string
       /** This process was at its own limit, so the site has never seen the request. */
       readonly isUnsent?: boolean
     }
@@ -37,6 +39,8 @@ export interface Failure {
   readonly server: string | undefined
   /** The type of connection, for example `kept connection`. */
   readonly how: string
+  /** Only for a WebSocket message: the id of the request that has opened its connection. */
+  readonly socketId: string | undefined
 }
 
 /** The counts of a whole run. */
@@ -44,13 +48,16 @@ export interface LoadStats extends ActStats {
   readonly inFlight: number
   /** Requests that this process could not send. They are neither `sent` nor `lost`. */
   readonly unsent: number
+  /** The part of `lost` that was on a hung server (known after `recordHeld`). */
+  readonly held: number
   /** Good answers in the last complete second. */
   readonly perSecond: number
   /** Good answers for each server, by the name that the server gives itself. */
   readonly byServer: Readonly<Record<string, number>>
   readonly acts: readonly ActStats[]
   /**
-   * The first `LOST_LISTED_MAX` lost requests and the first `UNKNOWN_LISTED_MAX` unknown ones.
+   * The first `LOST_LISTED_MAX` lost requests that are not `held`, and the first `FAILURES_MAX`
+   * unknown ones.
    */
   readonly failures: readonly Failure[]
   /** The number of answers that took longer than `SLOW_MS`. */
@@ -76,8 +83,8 @@ export interface Reconciliation {
 export const SLOW_MS = 100
 /** Enough failures to see a pattern. */
 const LOST_LISTED_MAX = 50
-/** All unknown requests should be listed. No kill has more in flight. */
-const UNKNOWN_LISTED_MAX = 5000
+/** Limit for the lost and for the unknown requests that are kept. No killed or hung server has more in flight. */
+const FAILURES_MAX = 5000
 /** Limit for server names, since servers can send any name. */
 const SERVERS_MAX = 1024
 /** Limit for acts. Requests of further acts count for the last one. */
@@ -127,6 +134,7 @@ export class RequestLog {
   #slowOwn = 0
   #unexecuted = 0
   #unsent = 0
+  #held = 0
 
   /**
    * @param run prefix for all ids of this run, so that several runs can use the same server
@@ -227,10 +235,21 @@ export class RequestLog {
     const countedAs = killed.length > 0 && outcome.mayHaveRun ? 'unknown' : 'lost'
     act.counts[kind][countedAs]++
     const listed = this.#failures[countedAs]
-    if (listed.length >= (countedAs === 'lost' ? LOST_LISTED_MAX : UNKNOWN_LISTED_MAX)) return
-    const { error: what, server = request.server } = outcome
+    if (listed.length >= FAILURES_MAX) return
+    const { error: what, server = request.server, socketId } = outcome
     const id = this.idOf(sequence)
-    listed.push({ id, kind, act: act.name, sentAtMs, tookMs, what, countedAs, server, how: connection })
+    listed.push({
+      id,
+      kind,
+      act: act.name,
+      sentAtMs,
+      tookMs,
+      what,
+      countedAs,
+      server,
+      how: connection,
+      socketId,
+    })
   }
 
   /** Records a second echo of a WebSocket message. */
@@ -270,6 +289,17 @@ export class RequestLog {
     return { doubled, unexecuted }
   }
 
+  /**
+   * Finds the lost requests that were on a hung server. Call it at the end.
+   * @param ids the requests that the server has held. The id of a WebSocket stands for its messages
+   */
+  recordHeld(ids: Iterable<string>): void {
+    const held = new Set(ids)
+    const others = this.#failures.lost.filter(({ id, socketId }) => !held.has(socketId ?? id))
+    this.#held += this.#failures.lost.length - others.length
+    this.#failures.lost = others
+  }
+
   stats(nowMs: number): LoadStats {
     this.#updateSecond(nowMs)
     const total = newAct('total', 0)
@@ -279,10 +309,11 @@ export class RequestLog {
       ...statsOf(total),
       inFlight: this.#inFlight.size,
       unsent: this.#unsent,
+      held: this.#held,
       perSecond: this.#thisSecond.goodBefore,
       byServer: Object.fromEntries([...this.#byServer].map(([server, { good }]) => [server, good])),
       acts: this.#acts.map(statsOf),
-      failures: [...this.#failures.lost, ...this.#failures.unknown],
+      failures: [...this.#failures.lost.slice(0, LOST_LISTED_MAX), ...this.#failures.unknown],
       slow: this.#slow,
       slowOwn: this.#slowOwn,
       unexecuted: this.#unexecuted,

@@ -49,3 +49,18 @@ test('if a ledger is missing, POSTs that are in no ledger are not lost', () => {
   expect(log.reconcile(['r-0', 'r-0'], false)).toEqual({ doubled: ['r-0'], unexecuted: [] })
   expect(findObjections(log.stats(2))).toEqual(['1 request ran more than once'])
 })
+
+test('only the requests and WebSockets that a hung server has held may be lost', () => {
+  const log = new RequestLog('r')
+  const timeout = { kind: 'bad', error: 'status 504', mayHaveRun: true } as const
+  log.finish(log.start('websocket', 0), { kind: 'good', server: undefined }, 1)
+  for (let i = 0; i < 60; i++) log.finish(log.start('websocket', 0), { ...timeout, socketId: 'r-0' }, 1)
+  for (let i = 0; i < 2; i++) log.finish(log.start('close', 0), timeout, 1)
+  log.recordHeld(['r-0', 'r-61'])
+  expect(findObjections(log.stats(2))).toEqual([
+    '1 request was lost besides the 61 on the hung replica',
+  ])
+  expect(log.stats(2)).toMatchObject({ lost: 62, failures: [{ id: 'r-62' }] })
+  log.recordHeld(['r-62'])
+  expect(findObjections(log.stats(2))).toEqual([])
+})

@@ -5,11 +5,14 @@ import { type LoadStats, SLOW_MS } from './request-log.ts'
 const LAG_P99_MS_MAX = 20
 
 /**
- * Checks whether the run proves that no request was lost and none ran twice.
+ * Checks whether the run proves that no request was lost and none ran twice. Nobody can save the
+ * requests that a hung server holds, so they may be lost.
  * @returns the reasons why it does not, as sentences
  */
 export function findObjections(stats: LoadStats): string[] {
-  const { sent, good, lost, doubled, unknown, atKills, unexecuted, unsent } = stats
+  const { sent, good, held, doubled, unknown, atKills, unexecuted, unsent } = stats
+  const lost = stats.lost - held
+  const besides = held === 0 ? '' : ` besides the ${held} on the hung replica`
   const objections: string[] = []
   if (unsent > 0)
     objections.push(
@@ -19,7 +22,7 @@ export function findObjections(stats: LoadStats): string[] {
     objections.push('no request was answered, so nothing is proved')
   if (lost > 0)
     objections.push(
-      `${lost} ${lost === 1 ? 'request was' : 'requests were'} lost${unexecutedText(stats)}`,
+      `${lost} ${lost === 1 ? 'request was' : 'requests were'} lost${besides}${unexecutedText(stats)}`,
     )
   if (doubled > 0)
     objections.push(`${doubled} ${doubled === 1 ? 'request' : 'requests'} ran more than once`)

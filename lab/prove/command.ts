@@ -80,7 +80,8 @@ export const command: CommandSpec = {
 muster prove --url URL --duration 60s           only send requests
 muster prove SCENARIO [options]                 start a tier on this machine, and disturb it:
                                                 ${SCENARIOS.join(', ')}
-muster prove scale [options]                    start hosts that share N replicas; cut their power, freeze, split, drain them
+muster prove scale [options]                    start hosts that share N replicas; cut their power, freeze, split, drain them;
+                                                hang a replica, overload the pool, kill a balancer's agent
 muster prove address [options]                  start balancers that share an address; drain, stop and start each
 muster prove address --faults [options]         cut their power, kill their programs, and count the moves of the address
 muster prove mark NAME                          in COMMAND: start a new act, a row of the table

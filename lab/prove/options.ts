@@ -8,8 +8,17 @@ import { toInteger } from '../../src/cli/options/to-integer.ts'
 export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
-/** The things that `muster prove scale` does to hosts. */
-export const TROUBLES = ['power-cut', 'freeze', 'split', 'drain', 'shutdown'] as const
+/** The things that `muster prove scale` does to hosts, replicas and balancers. */
+export const TROUBLES = [
+  'power-cut',
+  'freeze',
+  'split',
+  'drain',
+  'shutdown',
+  'hang',
+  'overload',
+  'agent',
+] as const
 export type Trouble = (typeof TROUBLES)[number]
 
 /** The things that `muster prove address --faults` does to the holder of the address, several times each. */

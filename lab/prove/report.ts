@@ -114,8 +114,9 @@ export function present(findings: Findings, format: Format): void {
     stats.unknown === 0
       ? ''
       : `, ${stats.unknown} unknown of ${stats.atKills} in flight at kills and freezes`
+  const lost = stats.held === 0 ? '0 lost' : `${stats.held} lost on the hung replica, 0 lost elsewhere`
   printMessage(
-    `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, 0 lost, 0 doubled${unknown}`,
+    `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, ${lost}, 0 doubled${unknown}`,
   )
 }
 

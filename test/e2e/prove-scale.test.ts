@@ -21,6 +21,18 @@ test('a host that loses power is replaced, and a drain never leaves too few repl
   expect(run.output).toMatch(/^proved: \d+ requests, 0 lost, 0 doubled/m)
 })
 
+test('a hung replica, an overload and a killed agent lose only the requests on that replica', {
+  tags: 'long',
+}, async () => {
+  await using tier = Tier.ofAgents()
+  const run = proveScale(tier, '--hosts', '2', '--acts', 'hang,overload,agent', '--rate', '5')
+  expect(await run.exited, run.output).toBe(0)
+  expect(run.output).toMatch(/^1 a replica on host-1 hangs: .* 3 again after .* Exactly 3 /m)
+  expect(run.output).toMatch(/^2 the pool is overloaded: .* Exactly 3 /m)
+  expect(run.output).toMatch(/^3 kill -9 the agent of lb: .* Exactly 3 /m)
+  expect(run.output).toMatch(/^proved: \d+ requests, \d+ lost on the hung replica, 0 lost elsewhere/m)
+})
+
 test.for([
   '--hosts 3',
   '--hosts 2',
@@ -28,7 +40,7 @@ test.for([
   '--hosts 2 --containers',
   '--hosts 2 --hosts-balance',
 ])(
-  'with %s, all faults and all maintenance end with exactly N replicas, and lose no request',
+  'with %s, all faults and all maintenance end with exactly N replicas, and lose only the requests on a hung replica',
   { tags: ['long', 'endurance'] },
   async form => {
     await using tier = Tier.ofAgents()

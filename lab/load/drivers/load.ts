@@ -145,6 +145,11 @@ export class Load implements AsyncDisposable {
     return this.#log.reconcile(executed, isComplete)
   }
 
+  /** Finds the lost requests that were on a hung server, by the ids that it has held. Call it after `stop`. */
+  recordHeld(ids: Iterable<string>): void {
+    this.#log.recordHeld(ids)
+  }
+
   /**
    * Stops sending, waits for the requests in flight, and closes all connections. Can be called
    * twice.

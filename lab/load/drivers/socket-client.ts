@@ -186,8 +186,7 @@ export class SocketClient {
     this.#state = 'closed'
     if (!this.wasOpened) {
       this.#deps.recorder.finish(this.#opening, outcome)
-      for (const { sequence } of this.#pending.splice(0))
-        this.#deps.recorder.finish(sequence, outcome, 'opening')
+      for (const message of this.#pending.splice(0)) this.#finishBad(message, outcome, 'opening')
     } else if (!isPlanned) {
       if (this.#pending.length === 0) this.#startMessage()
       const seconds = ((this.#deps.nowMs() - this.#openedAtMs) / 1000).toFixed(1)
@@ -203,8 +202,13 @@ export class SocketClient {
     return sequence
   }
 
-  #fail({ sequence }: PendingMessage, error: string): void {
+  #fail(message: PendingMessage, error: string): void {
     const outcome = { kind: 'bad', error, mayHaveRun: true, server: this.#server } as const
-    this.#deps.recorder.finish(sequence, outcome, 'WebSocket')
+    this.#finishBad(message, outcome, 'WebSocket')
+  }
+
+  #finishBad({ sequence }: PendingMessage, outcome: BadOutcome, connection: string): void {
+    const { recorder } = this.#deps
+    recorder.finish(sequence, { ...outcome, socketId: recorder.idOf(this.#opening) }, connection)
   }
 }

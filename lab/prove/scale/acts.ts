@@ -1,34 +1,48 @@
 /** The acts of `muster prove scale`. */
 import { type Clock, sleep } from '../../../src/base/index.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
+import { WORKERS } from '../../harness/scale-app-terms.ts'
 import type { ScaleTier } from '../../harness/scale-tier.ts'
 import type { Load } from '../../load/index.ts'
-import type { Trouble } from '../options.ts'
-import { inTrafficOn } from './census.ts'
+import type { ScaleOptions, Trouble } from '../options.ts'
+import { inTrafficOn, queuedOn } from './census.ts'
 
 /** A tier under load, and what the acts have done to it. */
 export interface Stage {
   readonly tier: ScaleTier
   readonly load: Load
   readonly clock: Clock
+  readonly options: ScaleOptions
+  /** The balancer that has the clients. */
+  entrance: Machine
 }
 
-/** Something that happens to one host. */
+/** Something that happens to the tier. */
 export interface Act {
   readonly name: string
-  readonly host: Machine
+  /** The host that goes or comes. Without one, all hosts stay as they are. */
+  readonly host?: Machine
   /** In a planned act, the servers in traffic must never be too few. */
   readonly isPlanned: boolean
   /** The host after the act. `away`: off, frozen or cut off. `drained`: it must run no replica. */
   readonly leaves: 'serving' | 'drained' | 'away'
   /** The host is away at some time of the act, so its own balancer cannot be watched. */
   readonly isInterrupted: boolean
+  /** Causes a fault that HAProxy does not show at once. The watch begins after it. */
+  readonly prepare?: (stage: Stage, signal: AbortSignal) => Promise<unknown>
   readonly perform: (stage: Stage, signal: AbortSignal) => Promise<unknown>
 }
 
 const POLL_MS = 50
+/** Longer than the second after which other hosts call an agent silent. */
+const AGENT_AWAY_MS = 2000
+/** A surge asks for 1.5 times the pool's capacity. So its last request waits 2.5 s, well within `timeouts.queue`. */
+const SURGE_LOAD = 1.5
+const SURGE_MS = 5000
+const SURGE_WORK_MS_MAX = 200
+const HOSTS_STAY = { isPlanned: true, leaves: 'serving', isInterrupted: false } as const
 
-/** Each trouble is a fault or a piece of maintenance, and then the host's return. */
+/** Each trouble is a fault or a piece of maintenance, and then the host's return if it was away. */
 const TROUBLE_ACTS = {
   'power-cut': host => [powerCut(host), boot(host)],
   freeze: host => [freeze(host), comeback(host, 'thaws', ({ tier }) => tier.thaw(host))],
@@ -38,11 +52,15 @@ const TROUBLE_ACTS = {
   ],
   drain: host => [drain(host), reboot(host), undrain(host)],
   shutdown: host => [shutdown(host), boot(host)],
+  hang: host => [hang(host)],
+  overload: () => [overload()],
+  agent: balancer => [killAgent(balancer)],
 } satisfies Record<Trouble, (host: Machine) => Act[]>
 
-/** Each host is drained. The other troubles go to the hosts in turn. */
-export function actsOf(troubles: readonly Trouble[], hosts: readonly Machine[]): Act[] {
+/** Each host is drained, and each balancer loses its agent. The other troubles go to the hosts in turn. */
+export function actsOf(troubles: readonly Trouble[], { hosts, balancers }: ScaleTier): Act[] {
   return troubles.flatMap((trouble, index) => {
+    if (trouble === 'agent') return balancers.flatMap(TROUBLE_ACTS.agent)
     const targets = trouble === 'drain' ? hosts : [hosts[index % hosts.length] as Machine]
     return targets.flatMap(TROUBLE_ACTS[trouble])
   })
@@ -101,8 +119,7 @@ function reboot(host: Machine): Act {
     await tier.shutDown(host)
     signal.throwIfAborted()
     await tier.boot(host)
-    const all = new Set([...tier.hosts, ...tier.balancers]).size
-    await until(stage, signal, async () => (await host.agent.status()).members.alive === all)
+    await untilJoined(stage, host, signal)
   }
   return { ...comeback(host, 'reboots', perform), leaves: 'drained' }
 }
@@ -110,6 +127,55 @@ function reboot(host: Machine): Act {
 function undrain(host: Machine): Act {
   const perform: Act['perform'] = ({ tier }) => tier.askOn(host, 'drain', '--undo', host.name)
   return { ...drain(host), name: `muster drain --undo ${host.name}`, leaves: 'serving', perform }
+}
+
+/** The act itself does nothing more. The watch ends when the hung replica is gone and replaced. */
+function hang(host: Machine): Act {
+  const prepare: Act['prepare'] = async (stage, signal) => {
+    await stage.tier.hangReplica(host)
+    await until(stage, signal, async () => stage.tier.hasHungReplica(host))
+  }
+  const name = `a replica on ${host.name} hangs`
+  return { ...HOSTS_STAY, name, isPlanned: false, prepare, perform: async () => {} }
+}
+
+/** Asks for more pages than the workers can make. Lasts until the balancer's queue is empty again. */
+function overload(): Act {
+  const perform: Act['perform'] = async (stage, signal) => {
+    const { tier, load, clock, options, entrance } = stage
+    const usualRate = options.rate * options.kinds.filter(kind => kind !== 'websocket').length
+    if (usualRate === 0) throw new Error('WebSockets need no worker; add another kind to --kinds')
+    const workMsPerSecond = SURGE_LOAD * options.replicas * WORKERS * 1000
+    const rate = Math.max(usualRate, workMsPerSecond / SURGE_WORK_MS_MAX)
+    load.moveTo(`${tier.siteOf(entrance)}?work=${Math.ceil(workMsPerSecond / rate)}`)
+    load.rateFactor = rate / usualRate
+    let hasQueued = false
+    try {
+      for (const endMs = clock.nowMs() + SURGE_MS; clock.nowMs() < endMs; ) {
+        hasQueued ||= (await queuedOn(entrance)) > 0
+        await sleep(clock, POLL_MS, signal)
+      }
+    } finally {
+      load.rateFactor = 1
+      load.moveTo(tier.siteOf(entrance))
+    }
+    if (!hasQueued) throw new Error(`no request has waited in the queue of ${entrance.name}`)
+    await until(stage, signal, async () => (await queuedOn(entrance)) === 0)
+  }
+  return { ...HOSTS_STAY, name: 'the pool is overloaded', perform }
+}
+
+/** HAProxy must serve on, so the clients stay, and no request is excused. */
+function killAgent(balancer: Machine): Act {
+  const perform: Act['perform'] = async (stage, signal) => {
+    const { name, host, agent } = balancer
+    await stage.tier.signal(name, 'KILL', host)
+    await agent.process.exited
+    await sleep(stage.clock, AGENT_AWAY_MS, signal)
+    balancer.agent = stage.tier.startAgain(name, host)
+    await untilJoined(stage, balancer, signal)
+  }
+  return { ...HOSTS_STAY, name: `kill -9 the agent of ${balancer.name}`, perform }
 }
 
 function fault(host: Machine, words: string, perform: Act['perform']): Act {
@@ -129,6 +195,11 @@ async function duringKill({ load }: Stage, host: Machine, kill: () => Promise<vo
   } finally {
     load.killEnds(host.name)
   }
+}
+
+async function untilJoined(stage: Stage, machine: Machine, signal: AbortSignal): Promise<void> {
+  const all = new Set([...stage.tier.hosts, ...stage.tier.balancers]).size
+  await until(stage, signal, async () => (await machine.agent.status()).members.alive === all)
 }
 
 /** Waits until `isSo` returns true. An error counts as false. */

@@ -28,6 +28,12 @@ export async function clientsOf(balancer: Machine): Promise<number> {
   return Number(frontend?.('scur'))
 }
 
+/** The number of requests that wait in a balancer for a free server. */
+export async function queuedOn(balancer: Machine): Promise<number> {
+  const backends = [...statRows(await askHaproxy(balancer, 'show stat -1 2 -1'))]
+  return backends.reduce((sum, backend) => sum + Number(backend('qcur')), 0)
+}
+
 /** All that a balancer's HAProxy has logged. */
 export function logOf({ agent }: Machine): string {
   const path = join(agent.directory, 's/services/haproxy.log')

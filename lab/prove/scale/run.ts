@@ -4,6 +4,8 @@ import { EXIT } from '../../../src/cli/output/exit.ts'
 import { printMessage } from '../../../src/cli/output/output.ts'
 import { withDeadline } from '../../harness/deadline.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
+import { SCALE_APP } from '../../harness/programs.ts'
+import { WORKERS } from '../../harness/scale-app-terms.ts'
 import { ScaleTier } from '../../harness/scale-tier.ts'
 import { PATIENT_CHECK } from '../../harness/tier.ts'
 import { findObjections, lagWarning, startLoad } from '../../load/index.ts'
@@ -32,9 +34,9 @@ export async function runScale(options: ScaleOptions, signal: AbortSignal): Prom
   const { hosts, replicas, containers, hostsBalance, isQuick, rate, kinds } = options
   printMessage(introOf(options))
   const pool = { check: isQuick ? PATIENT_CHECK : CHECK } // --quick has no freeze
-  const env = { SERVER_DIES_AT_ONCE: '1' }
+  const scale = { min: replicas, max: replicas, concurrency: WORKERS }
   const tier = scope.use(
-    await ScaleTier.start({ hosts, scale: replicas, containers, hostsBalance, pool, env }),
+    await ScaleTier.start({ hosts, scale, containers, hostsBalance, pool, webapp: SCALE_APP }),
   )
   await untilStarted(tier, options, signal)
   if (signal.aborted) return INTERRUPTED
@@ -45,11 +47,12 @@ export async function runScale(options: ScaleOptions, signal: AbortSignal): Prom
     startLoad({ ...site, rates, timeoutMs, socketLifeMs }, { clock, random: systemRandom }),
   )
   const progress = scope.use(showProgress(load, clock))
-  const results = await performAll({ tier, load, clock }, options, signal)
+  const stage = { tier, load, clock, options, entrance: tier.balancers[0] as Machine }
+  const results = await performAll(stage, signal)
   // After Ctrl-C, requests on a frozen host would get no answer. They are not counted.
   if (!signal.aborted) await load.stop()
   progress[Symbol.dispose]()
-  return conclude({ tier, load, clock }, options, results, signal)
+  return conclude(stage, results, signal)
 }
 
 function introOf({ hosts, replicas, containers, hostsBalance, rate, kinds }: ScaleOptions): string {
@@ -74,22 +77,17 @@ async function untilStarted(
 }
 
 /** Ends after an act that has not ended well, because the next one would prove nothing. */
-async function performAll(
-  stage: Stage,
-  options: ScaleOptions,
-  signal: AbortSignal,
-): Promise<ActWatched[]> {
-  const { tier, load } = stage
-  const acts = options.isQuick ? quickActsOf(tier.hosts) : actsOf(options.troubles, tier.hosts)
+async function performAll(stage: Stage, signal: AbortSignal): Promise<ActWatched[]> {
+  const { tier, load, options } = stage
+  const acts = options.isQuick ? quickActsOf(tier.hosts) : actsOf(options.troubles, tier)
   const states = new Map<Machine, Act['leaves']>()
   const results: ActWatched[] = []
-  let entrance = tier.balancers[0] as Machine
   for (const [index, act] of acts.entries()) {
     const name = `${index + 1} ${act.name}`
-    if (act.host === entrance) entrance = await moveClients(stage, entrance, states, signal)
+    if (act.host === stage.entrance) await moveClients(stage, states, signal)
     if (signal.aborted) break
     load.beginAct(name)
-    states.set(act.host, act.leaves)
+    if (act.host !== undefined) states.set(act.host, act.leaves)
     const result = { name, ...(await perform(stage, act, promisedOf(tier, states, options), signal)) }
     if (signal.aborted) break
     results.push(result)
@@ -123,7 +121,10 @@ async function perform(
 ): Promise<Omit<ActWatched, 'name'>> {
   const { host, isPlanned, isInterrupted } = act
   const witnesses = promised.witnesses.filter(balancer => !isInterrupted || balancer !== host)
-  const watched = await withDeadline(clock, ACT_MS_MAX, signal, ended => {
+  const watched = await withDeadline(clock, ACT_MS_MAX, signal, async ended => {
+    await act.prepare?.(stage, ended).catch((failure: unknown) => {
+      if (!signal.aborted) throw failure
+    })
     let isDone = () => false
     const watching = watch(stage, { ...promised, witnesses, isPlanned }, () => isDone(), ended)
     act.perform(stage, ended).then(
@@ -136,7 +137,7 @@ async function perform(
         }
       },
     )
-    return watching
+    return await watching
   })
   return { ...watched, isPlanned }
 }
@@ -144,30 +145,28 @@ async function perform(
 /**
  * Sends the clients to another balancer, as DNS or keepalived would. Nobody can save the requests
  * in a balancer that dies, so this comes before the act.
- * @returns the new balancer
  */
 async function moveClients(
   stage: Stage,
-  from: Machine,
   states: ReadonlyMap<Machine, Act['leaves']>,
   signal: AbortSignal,
-): Promise<Machine> {
-  const { tier, load } = stage
+): Promise<void> {
+  const { tier, load, entrance: from } = stage
   const to = tier.balancers.find(other => other !== from && states.get(other) !== 'away') as Machine
+  stage.entrance = to
   load.moveTo(tier.siteOf(to))
   await withDeadline(clock, ACT_MS_MAX, signal, ended =>
     until(stage, ended, async () => (await clientsOf(from)) === 0),
   ).catch(() => {}) // aborted. After the deadline, the act shows what becomes of these clients
-  return to
 }
 
 function conclude(
-  { tier, load }: Stage,
-  options: ScaleOptions,
+  { tier, load, options }: Stage,
   results: readonly ActWatched[],
   signal: AbortSignal,
 ): number {
   const reconciliation = load.reconcile(tier.executed())
+  load.recordHeld(tier.held())
   const stats = load.stats()
   const ownLag = load.processLag()
   const objections = [

@@ -146,8 +146,13 @@ function hasEnough(
   { number, serving, witnesses }: Promised,
   traffic: Traffic,
 ): boolean {
+  // A hung replica is in traffic at first, but `replicasOn` does not count it.
   const countOn = (balancer: Machine) =>
-    sumOf(serving.map(host => serversOf(tier, host, traffic.get(balancer) ?? [])))
+    sumOf(
+      serving.map(host =>
+        Math.min(tier.replicasOn(host), serversOf(tier, host, traffic.get(balancer) ?? [])),
+      ),
+    )
   return witnesses.every(balancer => countOn(balancer) >= number)
 }
 
@@ -158,6 +163,8 @@ function problemOf(tier: ScaleTier, promised: Promised, traffic: Traffic): strin
   const sharesText = serving.map((host, index) => `${shares[index]} on ${host.name}`).join(', ')
   const busy = drained.find(host => tier.replicasOn(host) > 0)
   if (busy !== undefined) return `${busy.name} is drained, but still runs replicas`
+  const hung = serving.find(host => tier.hasHungReplica(host))
+  if (hung !== undefined) return `the hung replica on ${hung.name} still runs`
   if (sumOf(shares) !== number) return `${sumOf(shares)} replicas run: ${sharesText}`
   for (const [{ name }, addresses] of traffic) {
     if (addresses === undefined) return `HAProxy on ${name} does not answer`
