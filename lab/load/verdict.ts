@@ -5,17 +5,24 @@ import { type LoadStats, SLOW_MS } from './request-log.ts'
 const LAG_P99_MS_MAX = 20
 
 /**
- * Checks whether the run proves that no request was lost and none ran twice.
+ * Checks whether the run proves that no request was lost and none ran twice. Nobody can save the
+ * requests that a hung server holds, so they may be lost.
  * @returns the reasons why it does not, as sentences
  */
 export function findObjections(stats: LoadStats): string[] {
-  const { sent, good, lost, doubled, unknown, atKills, unexecuted } = stats
+  const { sent, good, held, doubled, unknown, atKills, unexecuted, unsent } = stats
+  const lost = stats.lost - held
+  const besides = held === 0 ? '' : ` besides the ${held} on the hung replica`
   const objections: string[] = []
+  if (unsent > 0)
+    objections.push(
+      `muster prove could not send ${unsent} of its requests, because too many were in flight. Use a lower --rate`,
+    )
   if (sent === 0 || good + unexecuted === 0)
     objections.push('no request was answered, so nothing is proved')
   if (lost > 0)
     objections.push(
-      `${lost} ${lost === 1 ? 'request was' : 'requests were'} lost${unexecutedText(stats)}`,
+      `${lost} ${lost === 1 ? 'request was' : 'requests were'} lost${besides}${unexecutedText(stats)}`,
     )
   if (doubled > 0)
     objections.push(`${doubled} ${doubled === 1 ? 'request' : 'requests'} ran more than once`)

@@ -8,8 +8,17 @@ import { toInteger } from '../../src/cli/options/to-integer.ts'
 export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain'] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
-/** The things that `muster prove scale` does to hosts. */
-export const TROUBLES = ['power-cut', 'freeze', 'split', 'drain', 'shutdown'] as const
+/** The things that `muster prove scale` does to hosts, replicas and balancers. */
+export const TROUBLES = [
+  'power-cut',
+  'freeze',
+  'split',
+  'drain',
+  'shutdown',
+  'hang',
+  'overload',
+  'agent',
+] as const
 export type Trouble = (typeof TROUBLES)[number]
 
 /** The things that `muster prove address --faults` does to the holder of the address, several times each. */
@@ -211,7 +220,7 @@ function scenarioOf(
   return {
     kind: 'scenario',
     scenario,
-    ...shared(typed, 300, kindsOf(typed.kinds ?? KINDS.join(','))),
+    ...shared(typed, 100, kindsOf(typed.kinds ?? KINDS.join(','))),
     durationMs: durationOf('duration', typed.duration ?? '60s', 10_000),
     template: templateOf(typed.template, scenario),
     seed: toInteger('seed', typed.seed, 0, SEED_MAX),

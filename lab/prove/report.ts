@@ -106,14 +106,17 @@ export function present(findings: Findings, format: Format): void {
   if (stats.failures.length > LISTED_MAX)
     printMessage(`… and ${stats.failures.length - LISTED_MAX} more; -o json lists them`)
   for (const note of notes) printMessage(`note: ${printable(note)}`)
-  for (const objection of objections) printMessage(`failed: ${printable(objection)}`)
+  // Unsent requests are one objection. If it is the only one, the site has done nothing wrong.
+  const verdict = stats.unsent > 0 && objections.length === 1 ? 'not proved' : 'failed'
+  for (const objection of objections) printMessage(`${verdict}: ${printable(objection)}`)
   if (objections.length > 0) return
   const unknown =
     stats.unknown === 0
       ? ''
       : `, ${stats.unknown} unknown of ${stats.atKills} in flight at kills and freezes`
+  const lost = stats.held === 0 ? '0 lost' : `${stats.held} lost on the hung replica, 0 lost elsewhere`
   printMessage(
-    `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, 0 lost, 0 doubled${unknown}`,
+    `${findings.interrupted ? 'interrupted; so far' : 'proved'}: ${stats.sent} requests, ${lost}, 0 doubled${unknown}`,
   )
 }
 
