@@ -43,6 +43,7 @@ import { reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
 import { scaleWithTraffic } from './components/scaling.ts'
 import {
   endWithMainService,
+  enforceMemoryLimits,
   manageDeploys,
   manageDrains,
   manageServices,
@@ -130,6 +131,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   await shipping.start(node, agent, balancing)
   joinRing(node, agent, balancing)
   replaceOutdatedServices(node, services)
+  enforceMemoryLimits(node)
   renewCertificates(node, balancer, configuring)
   watchConfiguration(node, configuring)
 

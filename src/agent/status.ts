@@ -61,10 +61,11 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
 /** In reports, `why` is a code with fields, and `reason` is its sentence. */
 function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   const { name, state, pid, restarts, endpoint, spec, difference, hasRelease } = service
-  // Without another reason, report a replacement, an outdated configuration or a recent crash.
+  // Without another reason, report too much memory, a replacement, an outdated configuration or a recent crash.
   const outdated = difference && ({ code: `service-${difference}` } as const)
   const replacement = replacementOf(service, Math.max(0, nowMs - service.since))
-  const why = service.reason ?? replacement ?? outdated ?? recentCrashOf(service, nowMs)
+  const tooLarge = service.tooLarge && ({ code: 'service-too-large', ...service.tooLarge } as const)
+  const why = service.reason ?? tooLarge ?? replacement ?? outdated ?? recentCrashOf(service, nowMs)
   const reason = why && toSentence(why)
   return {
     name,

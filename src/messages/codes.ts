@@ -7,6 +7,7 @@ import type { SerfWarning } from '../serf/index.ts'
 import type {
   CheckLimit,
   ReadyAdvice,
+  MemoryUse,
   ReleaseEnd,
   ReplaceCause,
   ServiceReason,
@@ -68,6 +69,8 @@ export type CodedMessage =
   | { readonly code: 'replica-unreachable' }
   /** The service is ready, and its previous instance was not well. */
   | { readonly code: 'service-replaced'; readonly agoMs: number; readonly cause: ReplaceCause }
+  /** A new instance is near its `mem_limit` at once. */
+  | (MemoryUse & { readonly code: 'service-too-large' })
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
 

@@ -137,6 +137,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`was started again ${age(agoMs)} ago, after: ${failure}`,
   'service-replaced': ({ agoMs, cause }) =>
     say`was replaced ${age(agoMs)} ago${ifKnown`, because ${replaceCauseText(cause)}`}`,
+  'service-too-large': ({ bytes, limitBytes }) =>
+    say`uses ${size(bytes)} of memory, and was near or above its \`mem_limit\` of ${size(limitBytes)} right after its start. It is not replaced, because a new instance would need as much. Raise \`mem_limit\``,
   'service-changed': 'will be drained and restarted',
   'service-gone': 'not in the configuration any more; it will be drained and stopped',
 

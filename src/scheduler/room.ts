@@ -59,7 +59,7 @@ export function roomFor(
   return { room: Math.min(places, fitting), obstacle: undefined }
 }
 
-/** Returns the memory that one more replica needs. A container may grow to its limit. */
+/** Returns the memory that one more replica needs. A replica may grow to its limit. */
 export function replicaBytesOf(template: ServiceSpec, measuredBytes: number | undefined): number {
   return template.mem_limit ?? Math.max(MIB, measuredBytes ?? UNKNOWN_BYTES)
 }

@@ -49,7 +49,7 @@ const volume = line
   .register(pathSchemas, { isPath: 'with-dot' })
 
 const UNITS = { b: 1, k: 2 ** 10, m: 2 ** 20, g: 2 ** 30 } as const
-const bytes = z
+export const bytes = z
   .union([z.int(), text.regex(/^\d+(?:\.\d+)?\s*[bkmg]?b?$/i, 'takes a size such as 512m')])
   .transform(written => {
     const [, number = '', unit = 'b'] = /^([\d.]+)\s*([bkmg])?/i.exec(String(written)) ?? []
@@ -115,7 +115,6 @@ export const containerKeys = {
     .describe(
       'Without `ready.http` and `ready.tcp`, the service is ready when `test` ends with the status 0.',
     ),
-  mem_limit: bytes.optional().describe('Maximum memory, such as `512m`.'),
   cpus: z
     .number('takes a number')
     .positive()

@@ -12,7 +12,7 @@ export type { ReleaseRun } from './drivers/release-run.ts'
 export { type Drainer, PATIENT_DRAIN_MS, type ServiceStatus } from './drivers/service.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
 export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
-export { isBroken, type ReplaceCause } from './replacement.ts'
+export { isBroken, type MemoryUse, type ReplaceCause } from './replacement.ts'
 export {
   endpointOf,
   hasFixedPort,

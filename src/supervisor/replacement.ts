@@ -1,8 +1,13 @@
 /** Why and how often Muster replaces an instance that runs, but is not well. */
 
+export interface MemoryUse {
+  readonly bytes: number
+  readonly limitBytes: number
+}
+
 /** `drainMs` is the longest wait for the instance's open requests, in place of `stop.drain`. */
 export type ReplaceCause =
-  | { readonly code: 'memory-limit'; readonly bytes: number; readonly limitBytes: number }
+  | (MemoryUse & { readonly code: 'memory-limit' })
   | { readonly code: 'hung' | 'failing'; readonly drainMs: number }
 
 const PAUSE_MS_MIN = 30_000

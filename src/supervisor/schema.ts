@@ -15,7 +15,7 @@ import {
 } from '../base/schema.ts'
 import { HOST_REPLICAS_MAX } from '../placement/index.ts'
 import { type ServiceScale, serviceScale } from '../placement/schema.ts'
-import { containerKeys, pairs } from './container-schema.ts'
+import { bytes, containerKeys, pairs } from './container-schema.ts'
 import { mayEnd } from './ends.ts'
 import { isWritable } from './volumes.ts'
 import { hasClosedQuotes } from './words.ts'
@@ -307,6 +307,11 @@ export const service = settings({
     .min(4096)
     .default(16 * 2 ** 20)
     .describe("Maximum disk space for the service's log. The oldest lines are deleted first."),
+  mem_limit: bytes
+    .optional()
+    .describe(
+      'Maximum memory of an instance with all its processes, such as `512m`. Near it, the instance is replaced ([more](services.md#a-limit-for-memory)).',
+    ),
   ...containerKeys,
   replicas: z
     .int('takes a whole number')

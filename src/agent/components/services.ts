@@ -9,6 +9,7 @@ import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { HostMeter } from '../services/host-meter.ts'
 import { logsOf } from '../services/logs.ts'
+import { watchMemoryLimits } from '../services/memory-limits.ts'
 import { HostServices, replaceOutdated } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
@@ -90,6 +91,11 @@ export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys>
 /** Replaces the services that an earlier agent has started with other settings, as soon as that is safe. */
 export function replaceOutdatedServices(node: NodeContext, services: HostServices): void {
   replaceOutdated(node.config.cluster, services, node, node.scope)
+}
+
+/** Replaces the instances that come near their `mem_limit`. */
+export function enforceMemoryLimits(node: NodeContext): void {
+  node.scope.run(signal => watchMemoryLimits(node, signal))
 }
 
 /** Ends the agent when its main service has ended for good. Then a container ends, too. */

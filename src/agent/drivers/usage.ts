@@ -45,14 +45,15 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
 }
 
 /** Workers usually map the same program and libraries, so these count once. So does what they share since their fork. */
-export function memoryBytesOf(pids: readonly number[]): number {
+export function memoryBytesOf(pids: readonly number[], { withFiles = true } = {}): number {
   let [ownKb, sharedKb] = [0, 0]
   for (const pid of pids) {
     const status = readText(`/proc/${pid}/status`)
     const anonymousKb = numberIn(status, 'RssAnon:') ?? 0
     const rollup = pids.length > 1 ? readText(`/proc/${pid}/smaps_rollup`) : '' // slow for large processes
     ownKb += numberIn(rollup, 'Pss_Anon:') ?? anonymousKb
-    sharedKb = Math.max(sharedKb, (numberIn(status, 'VmRSS:') ?? 0) - anonymousKb)
+    const ignoredKb = withFiles ? 0 : (numberIn(status, 'RssFile:') ?? 0)
+    sharedKb = Math.max(sharedKb, (numberIn(status, 'VmRSS:') ?? 0) - anonymousKb - ignoredKb)
   }
   return (ownKb + sharedKb) * 1024
 }

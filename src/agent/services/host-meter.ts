@@ -101,6 +101,19 @@ export async function findProcesses(
   )
 }
 
+/** Returns the memory that counts for the `mem_limit` of each instance. Reads all of /proc. */
+export async function measureMemory(
+  services: readonly ServiceStatus[],
+): Promise<{ instanceId: string; bytes: number }[]> {
+  const processes = await readProcesses(services.some(({ spec }) => spec.image !== undefined))
+  return services.flatMap(service => {
+    const pids = processesOf(subjectOf(service), { processes }).map(({ pid }) => pid)
+    // Mapped files can fill a container up to its limit. The kernel drops them, and kills nobody.
+    const bytes = memoryBytesOf(pids, { withFiles: service.spec.image === undefined })
+    return service.instance === undefined ? [] : { instanceId: service.instance.id, bytes }
+  })
+}
+
 function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
   const known = { name, pool: spec.pool, port: spec.port }
   // An agent in a container may see another process under the pid of a service's container.

@@ -91,6 +91,8 @@ export const SERVICE = row({
   errorLine: optional(text(), 0),
   /** For example `was replaced 3 s ago, because it hung`. */
   replacement: optional(text(), 0),
+  /** Says that the instance was near its `mem_limit` right after its start. */
+  tooLarge: optional(text(), 0),
 })
 /** A service, as the agent of its host sees it. */
 export type ServiceFacts = RowOf<typeof SERVICE> & {
@@ -100,8 +102,8 @@ export type ServiceFacts = RowOf<typeof SERVICE> & {
 }
 
 /** True if the service is ready, and has not failed recently. */
-export function isWell({ state, isFrozen, failure }: RowOf<typeof SERVICE>): boolean {
-  return state === 'ready' && !isFrozen && failure === undefined
+export function isWell({ state, isFrozen, failure, tooLarge }: RowOf<typeof SERVICE>): boolean {
+  return state === 'ready' && !isFrozen && failure === undefined && tooLarge === undefined
 }
 
 export const POOL = row({

@@ -312,6 +312,7 @@ const SITUATIONS: readonly Situation[] = [
     service({ restarts: 1, stateAgeMs: 2_000 }, {}),
     ['service app', '2 s ago', '1 restart'],
   ],
+  ['too-large', 'wrong', service({ tooLarge: 'uses 90 MiB' }, {}), ['app on', 'uses 90 MiB']],
   [
     'replaced',
     'ok',

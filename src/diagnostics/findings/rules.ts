@@ -224,6 +224,7 @@ export const RULES: readonly Rule[] = [
   ['entering', c => c.server?.state === 'entering' && !isEnteringReplica(c) && !standsBy(c)],
   ['unknown-pool', c => c.server !== undefined && unknownPool(c) !== undefined],
   // servers in traffic
+  ['too-large', c => c.service?.tooLarge !== undefined],
   ['restarted', c => recentRestarts(c) > 0 && !isCrashLoop(c)],
   ['crash-loop', isCrashLoop],
   ['replaced', c => c.service?.replacement !== undefined],

@@ -72,6 +72,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
       failureCode: failure?.reason.code,
       errorLine: failure?.reason.line,
       replacement: replacement && toSentence(replacement),
+      tooLarge: service.tooLarge && toSentence({ code: 'service-too-large', ...service.tooLarge }),
       pool: endpoint?.pool,
       port: endpoint?.port,
       reason: reason && toSentence(reason),

@@ -81,7 +81,7 @@ test('an answer is the same after decoding, and has the name of the agent that s
 test('the bytes of an answer stay the same', () => {
   const { probe: _, drift: __, ...server } = SERVER
   const rows = [
-    '["s","app","backoff",60000,2,812,"exit status 3","web",3000,"no database",1,[3000,3001],["GET /up","connect ECONNREFUSED",0,"",2,0],"exit status 4",0,0,0]',
+    '["s","app","backoff",60000,2,812,"exit status 3","web",3000,"no database",1,[3000,3001],["GET /up","connect ECONNREFUSED",0,"",2,0],"exit status 4",0,0,0,0]',
     '["p","web",2,3,1,10000,0,0]',
     '["b","web","web-2","10.0.0.7:3000","down","announced ready",1,"DOWN",1,42,1,["L7STS",500,1,"Internal Server Error",3],[1,0,4,9,1,0,0,0,0,1,1,-1],0,0,"announced",[30,2]]',
   ]

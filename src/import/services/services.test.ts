@@ -69,6 +69,18 @@ WantedBy=multi-user.target
   expect(named).toEqual(['none 12 ExecStart=…']) // the port is a guess
 })
 
+test.for([
+  ['MemoryMax=1.5G\nMemoryLimit=1G\nRestart=always', '1536m', 'none'],
+  ['MemoryLimit=104857600\nRestart=always', '100m', 'none'],
+  ['MemoryMax=50%\nRestart=always', undefined, 'behaviour'],
+  ['MemoryMax=512M', '512m', 'behaviour'],
+  ['MemoryMax=infinity', undefined, undefined],
+] as const)('the memory limit of a unit with %j becomes mem_limit', ([lines, limit, effect]) => {
+  const { settings, named } = unit(lines)
+  expect(settings.mem_limit).toBe(limit)
+  expect(named.find(text => text.includes('Memory'))?.split(' ')[0]).toBe(effect)
+})
+
 test.for<[string, object]>([
   ['TimeoutStopSec=5min', { stop: { timeout: '300s' } }],
   ['TimeoutStopSec=9\nTimeoutSec=1min 1.5s', { stop: { timeout: '61500ms' } }],

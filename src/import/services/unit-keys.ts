@@ -46,7 +46,7 @@ const SERVICE: readonly LeftOut[] = [
   row(
     String.raw`Nice OOM\w+ ManagedOOM\w+ (Startup)?(CPU|IO|BlockIO|Memory|Tasks|Allowed)\w+ Slice Delegate`,
     'behaviour',
-    "The program shares the agent's priority, and its limits of processor and memory. Begin its `command` with nice, ionice or choom, or run it as a container",
+    "The program shares the agent's priority, and its limits of processor and memory. Begin its `command` with nice, ionice or choom, set `mem_limit`, or run it as a container",
   ),
   row(
     'ExecStop',

@@ -24,6 +24,7 @@ import { variablesOfUnit } from './unit-variables.ts'
 const TIMEOUT_MS = 90_000
 /** The stop of muster.service has 180 s, of which a drain can take 30 s. */
 const AGENT_STOP_MS = 150_000
+const MEM_LIMIT_MIB_MIN = 6
 
 /** Takes over a unit of the system, with its drop-ins. */
 export function importUnit(file: SourceFile, host: Host): Imported {
@@ -96,6 +97,7 @@ function settingsOf(unit: Unit): Settings {
     checkFilesOfRoot(account, sources, unit.host)
   const listener = main && guessPort(account, main.line, main.words, all)
   const ignoresPipe = account.convert(unit.last('IgnoreSIGPIPE'), isTrue) ?? true
+  const restart = restartOf(unit, main?.mayFail === true, ignoresPipe)
   return {
     command: main?.command,
     before: allSteps,
@@ -105,15 +107,46 @@ function settingsOf(unit: Unit): Settings {
     ignore_sigpipe: ignoresPipe || undefined,
     env: withoutPort(env, listener?.port),
     env_file,
+    mem_limit: memoryLimitOf(unit, restart.when !== 'never'),
     ...listener,
     ready: listener && startMs !== undefined ? { timeout: durationOf(startMs) } : undefined,
-    restart: restartOf(unit, main?.mayFail === true, ignoresPipe),
+    restart,
     stop: {
       signal: account.convert(unit.last('KillSignal'), stopSignalOf),
       to: receiversOf(unit),
       timeout: durationOf(stopMs),
     },
   }
+}
+
+/** `MemoryLimit` is the old name. @param isRestarted false if Muster never starts the program a second time */
+function memoryLimitOf({ account, last }: Unit, isRestarted: boolean): string | undefined {
+  const [old, current] = [last('MemoryLimit'), last('MemoryMax')]
+  return account.convert(current ?? old, (value, line) => {
+    if (value === '' || value === 'infinity') return undefined
+    const [, number, unit = ''] = /^(\d+(?:\.\d+)?)\s*([KMGT]?)$/.exec(value) ?? []
+    const mib = Math.ceil(Number(number) * 1024 ** (' KMGT'.indexOf(unit) - 2))
+    const isSize = mib >= MEM_LIMIT_MIB_MIN
+    if (!isSize)
+      account.name(
+        line,
+        'behaviour',
+        'The program gets no limit. Set `mem_limit` to a size such as 512m',
+      )
+    else if (!isRestarted)
+      account.name(
+        line,
+        'behaviour',
+        '`mem_limit` has no effect with `restart.when: never`. Change that',
+      )
+    else
+      account.name(
+        line,
+        'none',
+        'Muster replaces the program near this limit. The kernel does not kill it',
+      )
+    return isSize ? `${mib}m` : undefined
+  })
 }
 
 function checkName(unit: Unit): void {

@@ -11,8 +11,9 @@ import { isFinal, mayEnd } from '../ends.ts'
 import { LaunchError } from '../errors.ts'
 import { type Failure, linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
+import { MemoryTrend } from '../memory-trend.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
-import { isBroken, type ReplaceCause } from '../replacement.ts'
+import { isBroken, type MemoryUse, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import {
@@ -55,6 +56,8 @@ export interface ServiceStatus {
   readonly replaceCause?: ReplaceCause | undefined
   /** Why the previous instance was replaced, if it was not well. */
   readonly replaced?: ReplaceCause | undefined
+  /** Set if the instance was near its `mem_limit` right after its start, and still is. */
+  readonly tooLarge?: MemoryUse | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
   /** Undefined if the service is not announced to balancers. */
@@ -136,6 +139,8 @@ export class Service implements ManagedService {
     | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
     | undefined
   #checkLimit: CheckLimit | undefined
+  #memory: MemoryTrend | undefined
+  #tooLarge: MemoryUse | undefined
   /** The output before the stop signal. What follows is about the signal, and explains no failure. */
   #linesBeforeSignal: readonly string[] | undefined
   #drainAbort = new AbortController()
@@ -190,6 +195,7 @@ export class Service implements ManagedService {
       difference: this.#difference,
       replaceCause: this.replaceCause,
       replaced: this.replaced,
+      tooLarge: this.#tooLarge,
       spec,
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
@@ -228,6 +234,17 @@ export class Service implements ManagedService {
     this.replaceCause = cause
     this.#saveRecord()
     this.#deps.onChange(this.status)
+  }
+
+  /** Takes a sample of the running instance's memory. @returns true if a new instance should take its place */
+  addMemorySample(use: MemoryUse): boolean {
+    this.#memory ??= new MemoryTrend(this.#isAdopted)
+    const verdict = this.#memory.add({ atMs: this.#nowMs(), bytes: use.bytes }, use.limitBytes)
+    const wasTooLarge = this.#tooLarge !== undefined
+    this.#tooLarge = verdict === 'too-large' ? use : undefined
+    if (verdict === 'too-large' && !wasTooLarge)
+      this.#deps.log.error({ reason: { code: 'service-too-large', ...use } }, 'a service is not well')
+    return verdict === 'near-limit'
   }
 
   /** The ring has enough other replicas, so this one waits for no turn. */
@@ -418,6 +435,8 @@ export class Service implements ManagedService {
     this.#instance = undefined
     this.wasReady = false
     this.replaced = undefined
+    this.#memory = undefined
+    this.#tooLarge = undefined
     this.#probeAbort.abort()
     this.#probeAbort = new AbortController()
     this.#drainAbort.abort()

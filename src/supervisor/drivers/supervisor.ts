@@ -327,9 +327,7 @@ export class Supervisor implements AsyncDisposable {
    * @returns false if nothing is done now. The caller may ask again
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
-    const service = [...this.#services.values()].find(
-      ({ status }) => status.instance?.id === instanceId,
-    )
+    const service = this.#withInstance(instanceId)
     if (service === undefined || !this.#canReplace(service)) return false
     const { name, pid } = service.status
     const isAllowed = isBroken(cause)
@@ -340,6 +338,14 @@ export class Supervisor implements AsyncDisposable {
     this.#deps.log.warn({ service: name, pid, reason }, 'a service is not well')
     service.replace(cause)
     return true
+  }
+
+  /** Takes a sample of an instance's memory, and replaces the instance if it is near its `mem_limit`. */
+  reportMemory(instanceId: string, bytes: number): void {
+    const service = this.#withInstance(instanceId)
+    const limitBytes = service?.spec.mem_limit
+    if (limitBytes !== undefined && service?.addMemorySample({ bytes, limitBytes }) === true)
+      this.replace(instanceId, { code: 'memory-limit', bytes, limitBytes })
   }
 
   /**
@@ -436,6 +442,10 @@ export class Supervisor implements AsyncDisposable {
 
   #named(name: string): Service[] {
     return [...this.#services.values()].filter(({ spec }) => spec.name === name)
+  }
+
+  #withInstance(id: string): Service | undefined {
+    return [...this.#services.values()].find(({ status }) => status.instance?.id === id)
   }
 
   #canReplace({ owner, state, spec, status, replaceCause }: Service): boolean {

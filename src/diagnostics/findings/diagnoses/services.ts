@@ -32,6 +32,17 @@ export const SERVICE_DIAGNOSES = {
     isEvent: true,
     sentence: ({ service }) => say`${service?.name} on ${service?.node} ${service?.replacement}`,
   },
+  'too-large': {
+    severity: 'wrong',
+    isCertain: true,
+    sentence: tooLargeSentence,
+    headline: {
+      present: ['needs a higher mem_limit', 'need a higher mem_limit'],
+      past: 'needed a higher mem_limit',
+    },
+    cause: tooLargeSentence,
+    advice: ({ service }) => [say`Raise mem_limit in muster.yaml on ${service?.node}.`, 'muster apply'],
+  },
   crashed: {
     severity: 'wrong',
     isCertain: true,
@@ -164,6 +175,10 @@ function restartedSentence(about: Case): string {
   const { service, server } = about
   const pause = server?.why === 'held-out' ? ifKnown` (${server.reason})` : ''
   return say`${theService(about)} ended and was started again ${age(service?.stateAgeMs)} ago${ifKnown`: ${service?.failure}`}, ${count(service?.restarts, 'restart')} so far${pause}`
+}
+
+function tooLargeSentence({ service }: Case): string {
+  return say`${service?.name} on ${service?.node} ${service?.tooLarge}`
 }
 
 function whyNotReady({ service }: Case): string | undefined {

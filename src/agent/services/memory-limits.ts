@@ -1,0 +1,26 @@
+import { type Clock, sleep } from '../../base/index.ts'
+import type { Supervisor } from '../../supervisor/index.ts'
+import { measureMemory } from './host-meter.ts'
+
+/** The pause between two samples. A sample reads all of /proc, so a host with many processes pauses longer. */
+const PAUSE = { msMin: 500, msMax: 2_000, timesSample: 50 }
+
+/** Tells the supervisor the memory of each ready instance that has `mem_limit`, until `signal` aborts. */
+export async function watchMemoryLimits(
+  { clock, supervisor }: { readonly clock: Clock; readonly supervisor: Supervisor },
+  signal: AbortSignal,
+): Promise<void> {
+  const limited = () =>
+    supervisor.services().filter(({ state, spec }) => state === 'ready' && spec.mem_limit !== undefined)
+  const pauseAfter = (tookMs: number) =>
+    Math.min(PAUSE.msMax, Math.max(PAUSE.msMin, tookMs * PAUSE.timesSample))
+  while (!signal.aborted) {
+    await supervisor.waitUntil(() => limited().length > 0, undefined, signal)
+    const startedMs = clock.nowMs()
+    const measured = signal.aborted ? [] : await measureMemory(limited())
+    // The largest replica gets the first turn.
+    for (const { instanceId, bytes } of measured.toSorted((a, b) => b.bytes - a.bytes))
+      supervisor.reportMemory(instanceId, bytes)
+    await sleep(clock, pauseAfter(clock.nowMs() - startedMs), signal).catch(() => undefined)
+  }
+}
