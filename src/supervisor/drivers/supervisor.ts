@@ -358,6 +358,14 @@ export class Supervisor implements AsyncDisposable {
       service.deferredSpec = this.#wanted.get(service.owner)?.find(spec => spec.name === name)
   }
 
+  /** Takes a sample of an instance's memory, and replaces the instance if it is near its `mem_limit`. */
+  reportMemory(instanceId: string, bytes: number): void {
+    const service = this.#withInstance(instanceId)
+    const limitBytes = service?.spec.mem_limit
+    if (limitBytes !== undefined && service?.addMemorySample({ bytes, limitBytes }) === true)
+      this.replace(instanceId, { code: 'memory-limit', bytes, limitBytes })
+  }
+
   /**
    * Starts the command `release` of a service. Its output goes into the service's log.
    * @returns undefined if that command still runs, or if the supervisor is ending
