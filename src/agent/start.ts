@@ -106,7 +106,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const drains = manageDrains(node, balancing, addresses)
   manageAddresses(node, addresses)
   const deploys = await manageDeploys(node)
-  const scaling = await scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
+  const scaling = scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
   await callOrchestrators(node, { balancing, scaling, overrides, providers })
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring, balancing })

@@ -4,14 +4,11 @@
  * The outcome of requests decides the verdict. Facts become findings, which explain it:
  * - `drivers/`: the network link, and the files that tell when an agent last ran.
  * - `findings/`: `rules.ts` finds codes in the facts. `diagnoses/` has one row for each code, with all its words.
- * - `traffic/`: counts requests and failures on a balancer, keeps them for a week, and adds up those of all balancers.
+ * - `traffic/`: watches the samples of `metrics` for troubles, keeps them for a week, and adds up those of all balancers.
  * - `why/`: collects the facts, also from other agents, and answers `muster why`, `doctor` and `status`.
  * - `report/`: on a balancer, judges the harm to users, and keeps the report for the dashboard.
  */
 export { askForVerdict } from './report/other-balancers.ts'
-export { AccessLogReader } from './traffic/access-log-reader.ts'
-export { TrafficCounts } from './traffic/traffic-counts.ts'
-export { TrafficMeter } from './traffic/traffic-meter.ts'
 export { recentFailureOf } from './why/local-facts.ts'
 export { OtherAgents } from './why/other-agents.ts'
 export { answerWhy } from './why/query.ts'

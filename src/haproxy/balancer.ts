@@ -51,7 +51,7 @@ import { FileRepair, isNotRunning } from './apply/file-repair.ts'
 import type { CheckChange } from './apply/decisions.ts'
 import type { Order, Preview, Reconciler } from './apply/reconciler.ts'
 import type { Author, Cause, Receipt } from './apply/receipts.ts'
-import type { BackendCounters } from './runtime/statistics.ts'
+import type { BackendTotals } from './drivers/running-totals.ts'
 import { readTemplate } from './drivers/files.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
 import type { CompiledConfig } from './plan/layout.ts'
@@ -445,7 +445,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   /** Reads the counters of all backends. A reload does not reset them. @throws RuntimeSocketError */
-  counters(): Promise<BackendCounters[]> {
+  counters(): Promise<BackendTotals[]> {
     const { totals, oldWorkers } = this.#parts.control
     return totals.read(oldWorkers.map(({ pid }) => pid))
   }

@@ -21,17 +21,13 @@ export { SECTIONS } from './config/sections.ts'
 export type { BalancerSettings, FrontendSettings, PoolSettings } from './config/schema.ts'
 export {
   type CountRequests,
-  countTunnels,
   longSessions,
   serverCounters,
-  oldWorkerCounters,
   type NotableVisitors,
   notableVisitors,
   serverStatistics,
   requestAges,
   requestCounter,
-  type WorkerCounters,
-  workerCounters,
 } from './drivers/queries.ts'
 export {
   BindError,
@@ -43,8 +39,8 @@ export {
 } from './config/errors.ts'
 export type { CheckChange } from './apply/decisions.ts'
 export type { DriftReport } from './apply/drift.ts'
+export type { BackendTotals } from './drivers/running-totals.ts'
 export type {
-  BackendCounters,
   LongSessions,
   ServerCounters,
   ServerStatistics,

@@ -1,6 +1,18 @@
 /**
- * metrics: samples the traffic of a balancer once a second, for each pool and server. It is the only periodic
- * reader of HAProxy's counters. It changes nothing, and judges nothing.
+ * metrics: samples the traffic of a balancer once a second, and keeps one series for each pool and server.
+ * Counts come from HAProxy's counters, answer times and paths from its access log. This module changes
+ * nothing, and judges nothing.
  */
+export { AccessLogReader } from './access-log-reader.ts'
+export { FAILURE, type Failure, isAbandoned, isFailedCall, mergeFailures, TIME } from './failures.ts'
+export { addTo, countUpTo, HISTOGRAM, type Histogram, percentilesOf } from './histogram.ts'
 export { Metrics } from './metrics.ts'
-export type { PoolSample, Sample, ServerSample } from './sample.ts'
+export {
+  type BackupServer,
+  NO_REQUESTS,
+  type PoolSample,
+  rateOf,
+  type Sample,
+  type ServerSample,
+} from './sample.ts'
+export { NO_TRAFFIC, RECENT_REQUESTS_MIN, type Series } from './series.ts'

@@ -3,7 +3,7 @@ import { afterEach, expect, test } from 'vitest'
 import { until } from '../../lab/harness/wait.ts'
 import { endAll, endings, get, rig, web } from '../../test/support/index.ts'
 import { formatAddress, Scope, silentLog, sumOf, systemClock } from '../base/index.ts'
-import { longSessions, serverCounters, socketPaths } from '../haproxy/index.ts'
+import { longSessions, notableVisitors, serverCounters, socketPaths } from '../haproxy/index.ts'
 import { Metrics } from './metrics.ts'
 import type { Sample } from './sample.ts'
 
@@ -25,6 +25,8 @@ test('a sample adds up both backends of a server, and tells a stream from a requ
     clock: systemClock,
     log: silentLog,
     balancer,
+    accessLog: { read: () => undefined },
+    notableVisitors: () => notableVisitors(paths, systemClock),
     serverCounters: () => serverCounters(paths, systemClock, () => undefined),
     longSessions: () => longSessions(paths, systemClock),
   })

@@ -3,7 +3,7 @@ import type { Warning } from '../messages/index.ts'
 import { DOWN_AFTER_MS, type Share } from '../placement/index.ts'
 import type { Counts, Usage, UsageRequest } from './calls.ts'
 import type { Demand } from './demand.ts'
-import type { OwnCounts } from './pool-counter.ts'
+import type { OwnCounts } from './own-counts.ts'
 import { type Advice, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 

@@ -1,4 +1,4 @@
-import { type Clock, Listeners, type Log, messageOf, type Scope, type Timer } from '../base/index.ts'
+import { groupBy, Listeners, type Log, type Scope } from '../base/index.ts'
 import {
   balancerViewIn,
   type NodeTags,
@@ -8,16 +8,17 @@ import {
 } from '../cluster/index.ts'
 import type { Balancer, ServerStatus } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
+import { type Metrics, NO_REQUESTS, type Sample, type ServerSample } from '../metrics/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
 import { COUNTS_CALL, type PoolCounts, POOLS_IN_CALL_MAX, USAGE_CALL } from './calls.ts'
 import type { Demand } from './demand.ts'
 import type { Overrides } from './overrides.ts'
-import { type CounterDeps, PoolCounter } from './pool-counter.ts'
+import { ownCountsOf } from './own-counts.ts'
 import { isUsed, PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 
-interface ScalingDeps extends CounterDeps {
-  readonly clock: Clock
+interface ScalingDeps {
+  readonly metrics: Pick<Metrics, 'onSample'>
   readonly log: Log
   readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
   readonly peers: PeerQueries
@@ -38,10 +39,8 @@ export class Scaling {
   readonly #deps: ScalingDeps
   readonly #changes: Listeners
   readonly #scalers = new Map<string, PoolScaler>()
-  #counter: PoolCounter
-  /** Defined while a second is planned or running. */
-  #timer: Timer | undefined
-  #isStopped = false
+  /** The servers of the last sample that had them. */
+  #servers: readonly ServerSample[] = []
   /** The pools that had traffic in the last second. Other balancers hear once that it is over. */
   #usedPools: ReadonlySet<string> = new Set()
   #announcedJson = '[]'
@@ -49,15 +48,11 @@ export class Scaling {
   private constructor(deps: ScalingDeps) {
     this.#deps = deps
     this.#changes = new Listeners('scaling', deps.log)
-    this.#counter = new PoolCounter(deps)
   }
 
   static start(deps: ScalingDeps, scope: Scope): Scaling {
     const scaling = new Scaling(deps)
-    scope.defer(() => {
-      scaling.#isStopped = true
-      scaling.#timer?.cancel()
-    })
+    scope.defer(deps.metrics.onSample(sample => scaling.#runSecond(sample)))
     scope.defer(deps.serf.onChange(() => scaling.#findPools()))
     scope.defer(deps.onSettings(() => scaling.#findPools()))
     scope.defer(
@@ -106,7 +101,6 @@ export class Scaling {
       scaler.takeOver(this.#numbersOf(pool, members))
     }
     this.#announce()
-    if (this.#timer === undefined) this.#planSecond(0)
   }
 
   /** Returns the numbers of hosts and other balancers. A number that was forced is no need, and counts as 0. */
@@ -129,36 +123,18 @@ export class Scaling {
     return this.#deps.overrides.get(service ?? name) !== undefined
   }
 
-  #planSecond(delayMs: number): void {
-    const { clock, log } = this.#deps
-    this.#timer = undefined
-    if (this.#scalers.size === 0) this.#counter = new PoolCounter(this.#deps) // its counters get old
-    if (this.#scalers.size === 0 || this.#isStopped) return
-    this.#timer = clock.after(delayMs, () => {
-      const nextAtMs = clock.nowMs() + 1_000
-      void this.#runSecond()
-        .catch((failure: unknown) =>
-          log.debug(
-            { reason: messageOf(failure) },
-            'cannot count the traffic; the number of replicas stays',
-          ),
-        )
-        .then(() => this.#planSecond(Math.max(0, nextAtMs - clock.nowMs())))
-    })
-  }
-
-  async #runSecond(): Promise<void> {
-    const pools = [...this.#scalers].map(([name, scaler]) => ({
-      name,
-      mode: scaler.pool.settings.mode,
-      concurrency: scaler.concurrency(),
-    }))
-    const counts = await this.#counter.read(pools)
-    if (this.#isStopped) return
+  #runSecond({ pools, servers, spanMs, serverSpanMs }: Sample): void {
+    if (serverSpanMs > 0) this.#servers = servers
+    if (this.#scalers.size === 0) return
+    const serversOf = groupBy(this.#servers, ({ pool }) => pool)
     const statuses = this.#deps.balancer.status().pools
-    for (const [name, own] of counts) {
-      const scaler = this.#scalers.get(name)
-      if (scaler === undefined) continue
+    const counts: PoolCounts[] = []
+    for (const [name, scaler] of this.#scalers) {
+      const own = ownCountsOf(pools.get(name) ?? NO_REQUESTS, serversOf.get(name) ?? [], {
+        spanMs,
+        concurrency: scaler.concurrency(),
+      })
+      counts.push({ ...own, pool: name })
       const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
       scaler.step(own, {
         isDeploying,
@@ -167,7 +143,7 @@ export class Scaling {
       this.#askHosts(scaler)
     }
     this.#announce()
-    this.#tellBalancers([...counts].map(([pool, own]) => ({ ...own, pool })))
+    this.#tellBalancers(counts)
   }
 
   #askHosts(scaler: PoolScaler): void {

@@ -19,7 +19,6 @@ import type {
   Cause,
   ServerStatistics,
   HaproxyProcess,
-  NotableVisitors,
   Order,
   Preview,
   Receipt,
@@ -47,10 +46,9 @@ import {
   type RouteSource,
 } from '../../providers/index.ts'
 import { copyAccessLog } from './copy-access-log.ts'
-import { AccessLogReader, TrafficCounts, TrafficMeter } from '../../diagnostics/index.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
-import { Metrics } from '../../metrics/index.ts'
+import { AccessLogReader, Metrics } from '../../metrics/index.ts'
 import { type GuestRefusal, type Warning, logWithSentences, toSentence } from '../../messages/index.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
@@ -70,8 +68,6 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly file: DrainsFile
   readonly countRequests: BalancerForDrains['countRequests']
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
-  readonly notableVisitors: () => Promise<NotableVisitors>
-  readonly accessLog: AccessLogReader
   readonly metrics: Metrics
 }
 
@@ -88,12 +84,10 @@ const REFUSALS_MAX = 20
 export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
-  readonly traffic: TrafficMeter
   readonly metrics: Metrics
   readonly countRequests: BalancerForDrains['countRequests']
   /** @throws RuntimeSocketError */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
-  readonly #trafficCounts = new TrafficCounts()
   readonly #settingsChanges: Listeners
   readonly #deps: BalancingDeps
   readonly #config: AgentConfig
@@ -125,13 +119,6 @@ export class Balancing implements BalancerForDrains {
     this.countRequests = deps.countRequests
     this.serverStatistics = deps.serverStatistics
     this.drains = new BalancerDrains(this, deps)
-    this.traffic = new TrafficMeter({
-      ...deps,
-      counters: () => deps.balancer.counters(),
-      readAccessLog: hasTrouble => deps.accessLog.read(hasTrouble),
-      countWaiting: () => deps.balancer.countWaiting(),
-      poolOfBackend: backend => deps.balancer.poolOfBackend(backend),
-    })
   }
 
   /** Gives the balancer the servers of all providers. @param causes why they may have changed, for the receipt */
@@ -239,19 +226,6 @@ export class Balancing implements BalancerForDrains {
         this.#refusedServers.push({ code: isLoop ? 'server-is-frontend' : 'pool-closed', ...who })
       return { ...server, liveness: 'withdrawn' }
     })
-  }
-
-  /** Like `serverStatistics`, but counts traffic since each server's last start. */
-  async statisticsSinceStart(): Promise<readonly ServerStatistics[]> {
-    const statistics = await this.serverStatistics()
-    return statistics.map(server => this.#trafficCounts.sinceStart(server))
-  }
-
-  /** Remembers HAProxy's numbers for servers that have just come. */
-  async recordStarts(receipt: Receipt): Promise<void> {
-    if (receipt.method !== 'reload' && receipt.changes.every(({ before }) => before !== null)) return
-    const statistics = await this.serverStatistics().catch(() => []) // HAProxy may be ending
-    this.#trafficCounts.recordStarts(receipt, statistics)
   }
 
   /**
@@ -388,8 +362,8 @@ export class Balancing implements BalancerForDrains {
   }
 
   async countFailed(pool: string): Promise<number> {
-    const sinceLastReading = await this.traffic.countNewFailures(pool)
-    return sinceLastReading + (this.traffic.totals.of(pool)?.failed ?? 0)
+    const sinceLastReading = await this.metrics.countNewFailures(pool)
+    return sinceLastReading + (this.metrics.ofPool(pool)?.totals.failed ?? 0)
   }
 
   isSticky(pool: string): boolean {
@@ -489,17 +463,16 @@ export async function startBalancing(
     file: new DrainsFile(join(config.state_dir, 'drains.json')),
     countRequests: haproxy.requestCounter(paths, clock, endpointsOf),
     serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),
-    notableVisitors: () => haproxy.notableVisitors(paths, clock),
-    accessLog: new AccessLogReader(supervisor, balancer),
     metrics: new Metrics({
       clock,
       log,
       balancer,
+      accessLog: new AccessLogReader(supervisor, balancer),
+      notableVisitors: () => haproxy.notableVisitors(paths, clock),
       serverCounters: () => haproxy.serverCounters(paths, clock, endpointsOf),
       longSessions: () => haproxy.longSessions(paths, clock),
     }),
   })
-  scope.defer(balancer.onReceipt(receipt => void balancing.recordStarts(receipt)))
   await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained
   scope.defer(balancing.drains.start())
   scope.defer(providers.onChange(causes => balancing.updateServers(causes)))

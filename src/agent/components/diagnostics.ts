@@ -111,7 +111,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     clock,
     serf,
     requestFrom: peers.requestOften,
-    meter: balancing.traffic,
+    metrics: balancing.metrics,
     store,
     wantsAccessLog: () => balancing.settings().access_log !== false,
   })
@@ -137,7 +137,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /v1/own-figures': query => traffic.ownFigures(query),
       'GET /v1/own-traffic': query => traffic.ownTraffic(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
-      'GET /metrics': () => metricsText(reporter.report(), pool => balancing.traffic.totals.of(pool)),
+      'GET /metrics': () => metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool)),
     },
     warnings: () => reporter.warnings(),
     // The dashboard's streams end before HAProxy, which would wait for those that pass through it.

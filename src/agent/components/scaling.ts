@@ -17,30 +17,21 @@ interface ScalingParts {
  * A host tells how full its replicas are, and a balancer says how many the traffic needs.
  * @returns undefined if this node is not a balancer
  */
-export async function scaleWithTraffic(
-  node: NewNode,
-  parts: ScalingParts,
-): Promise<Scaling | undefined> {
-  const { config, clock, scope, components } = node
+export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | undefined {
+  const { scope, components } = node
   const { balancing, configuring, overrides, deploys } = parts
   scope.use(new HostUsage({ ...node, specs: () => configuring.inForce.services, findProcesses }))
   if (balancing === undefined) return undefined
-  const haproxy = await import('../../haproxy/index.ts')
-  const sockets = haproxy.socketPaths({ runDir: config.run_dir })
-  const { balancer } = balancing
+  const { balancer, metrics } = balancing
   const deps = {
     ...node,
     log: componentLog(node.log, 'balancer'),
     overrides,
     balancer,
+    metrics,
     pools: () => balancing.settings().pools,
     onSettings: (listener: () => void) => balancing.onSettings(listener),
     isDeploying: (service: string) => deploys.isRunning(service),
-    poolOfBackend: (backend: string) => balancer.poolOfBackend(backend),
-    workerCounters: () => haproxy.workerCounters(sockets, clock),
-    serverStatistics: balancing.serverStatistics,
-    oldWorkerCounters: () => haproxy.oldWorkerCounters(sockets, clock),
-    countTunnels: () => haproxy.countTunnels(sockets, clock),
   }
   const scaling = Scaling.start(deps, scope)
   components.add({ warnings: () => scaling.warnings() })

@@ -2,6 +2,7 @@
  * The rules that find each diagnosis. `diagnoses/` has the row of each code.
  * In each list, causes come before their symptoms.
  */
+import { RECENT_REQUESTS_MIN } from '../../metrics/index.ts'
 import { isBalancer as hasBalancerRole } from '../../cluster/index.ts'
 import {
   type BalancerProblem,
@@ -52,7 +53,6 @@ export type Rule = readonly [
 
 const CRASHES_MIN = 3
 /** With fewer requests, the share of errors says nothing. */
-export const REQUESTS_MIN = 20
 const ERROR_SHARE_MIN = 0.1
 
 /** True if Muster and HAProxy both have the server in traffic. */
@@ -68,7 +68,7 @@ function hasWarning(...codes: Warning['code'][]): (c: Case) => boolean {
 function hasErrors(c: Case): boolean {
   const { errors5xx = 0, connectErrors = 0 } = c.server?.traffic ?? {}
   const { requests = 0, failed = 0 } = c.server?.recent ?? {}
-  const isOften = requests >= REQUESTS_MIN && failed / requests >= ERROR_SHARE_MIN
+  const isOften = requests >= RECENT_REQUESTS_MIN && failed / requests >= ERROR_SHARE_MIN
   return isServing(c) && errors5xx + connectErrors > 0 && isOften
 }
 

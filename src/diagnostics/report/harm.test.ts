@@ -6,7 +6,7 @@ import type { Warning } from '../../messages/index.ts'
 import type { Facts, ServerFacts } from '../findings/facts.ts'
 import { makeFinding, nextStepOf } from '../findings/finding.ts'
 import { findingsOf } from '../findings/findings.ts'
-import type { Reading } from '../traffic/traffic-meter.ts'
+import { sampleOf } from '../../../test/support/sample-traffic.ts'
 import { HarmTracker, NO_HARM } from './harm.ts'
 import { besideHeadline } from './headline.ts'
 import { summaryWithoutTrouble } from './parts.ts'
@@ -73,11 +73,10 @@ function factsOf(second: Second, warnings: readonly Warning[] = []): Facts {
 }
 
 function poolReading({ requests = 100, failed = 0, waiting = 0, hangs = false, status }: Traffic) {
-  const counts = { requestCount: requests, failedCount: failed, abandonedCount: 0, queued: 0 }
-  const isAnswering = requests > 0 && waiting === 0 && !hangs
+  const answers = waiting === 0 && !hangs ? requests : 0
   const failures =
     status === undefined ? [] : [{ code: 'server-error', status, count: failed } as never]
-  return { requests, failed, waiting, failures, ...counts, isAnswering, hasWaited: waiting > 0 }
+  return { requests, failed, waiting, failures, answers, hasWaited: waiting > 0 }
 }
 
 /** `after` lets seconds pass, and returns the harm and the headline. */
@@ -89,18 +88,8 @@ function balancer(name = 'lb-1') {
     for (let i = 0; i < seconds; i++) {
       atMs += 1_000
       const pools = { web: poolReading(second), ...(second.blog && { blog: poolReading(second.blog) }) }
-      const total = { requests: sumOf(Object.values(pools), 'requests'), failed: 0, waiting: 0 }
       const visitors = { full: undefined, proxies: [], addressCount: second.addresses ?? 1 }
-      const reading: Reading = {
-        atMs,
-        total,
-        pools,
-        earlyEnds: [],
-        visitors,
-        elapsedMs: 1_000,
-        timed: [],
-        isSampled: false,
-      }
+      const reading = sampleOf(pools, { visitors })
       tracker.addSecond(atMs, second.haproxy ?? reading, second.otherRate ?? 0)
       const fallback = { pool: 'web', name: 'fallback', address: undefined, isUp: true }
       tracker.addBackups(

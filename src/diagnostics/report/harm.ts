@@ -10,7 +10,7 @@ import { DIAGNOSES } from '../findings/diagnoses/table.ts'
 import { byEffect, type Effect, EFFECTS } from '../findings/effects.ts'
 import type { Facts } from '../findings/facts.ts'
 import { effectOf, type Finding, makeFinding } from '../findings/finding.ts'
-import type { BackupServer, Reading } from '../traffic/traffic-meter.ts'
+import { type BackupServer, rateOf, type Sample } from '../../metrics/index.ts'
 import { type Evidence, type PoolOutcome, TrafficWatch } from '../traffic/traffic-watch.ts'
 import { type Cause, Causes, siteOf } from './causes.ts'
 import type { MergedFinding } from './headline.ts'
@@ -128,7 +128,7 @@ export class HarmTracker {
    * @param otherRate requests a second on other balancers
    * @returns true if this second can change the headline
    */
-  addSecond(atMs: number, reading: Reading | 'halted' | 'silent', otherRate: number): boolean {
+  addSecond(atMs: number, reading: Sample | 'halted' | 'silent', otherRate: number): boolean {
     const isRead = typeof reading !== 'string'
     const wasMissing = this.#missedReadings >= MISSED_READINGS_MAX
     this.#missedReadings = isRead ? 0 : this.#missedReadings + 1
@@ -138,11 +138,11 @@ export class HarmTracker {
     if (!isRead) return true
     this.#readingAtMs = atMs
     if (this.#down !== undefined) this.#down.untilMs ??= atMs
-    if (this.#holdsNothing && reading.total.requests > 0) this.#ownRequestAtMs = atMs
+    if (this.#holdsNothing && rateOf(reading) > 0) this.#ownRequestAtMs = atMs
     return this.#count(atMs, reading) || hasChanged || wasMissing || this.#down !== undefined
   }
 
-  /** Call this after each reading of the servers. @returns true if that can change the report */
+  /** Call this after each sample. @returns true if that can change the report */
   addBackups(atMs: number, backups: readonly BackupServer[]): boolean {
     const before = this.#backups
     this.#backups = backups
@@ -180,21 +180,21 @@ export class HarmTracker {
   }
 
   /** @returns true if a request has failed or waited */
-  #count(atMs: number, { pools }: Reading): boolean {
-    const waited = Object.keys(pools).filter(pool => pools[pool]?.hasWaited)
+  #count(atMs: number, { pools }: Sample): boolean {
+    const waited = [...pools.keys()].filter(pool => pools.get(pool)?.hasWaited)
     const excused = this.#excusedPools
     this.#excusedPools = new Set([...this.#sleepingPools, ...waited.filter(pool => excused.has(pool))])
-    const hurt = Object.entries(pools).filter(
-      ([pool, { failedCount, hasWaited }]) => failedCount > 0 || (hasWaited && !excused.has(pool)),
+    const hurt = [...pools].filter(
+      ([pool, { failed, hasWaited }]) => failed > 0 || (hasWaited && !excused.has(pool)),
     )
-    for (const [pool, { failedCount, hasWaited }] of hurt) {
+    for (const [pool, { failed, hasWaited }] of hurt) {
       const incident = this.#incidents.ofPool(pool, atMs)
       incident.waitedSeconds += Number(hasWaited && !excused.has(pool))
-      incident.failed += failedCount
-      if (failedCount > 0) incident.failedMs = { first: incident.failedMs?.first ?? atMs, last: atMs }
+      incident.failed += failed
+      if (failed > 0) incident.failedMs = { first: incident.failedMs?.first ?? atMs, last: atMs }
     }
     // The log can have a request a second after the counters.
-    for (const [pool, { failures }] of Object.entries(pools))
+    for (const [pool, { failures }] of pools)
       for (const { status, count } of failures) {
         const statuses = this.#incidents.latestOf(pool)?.statuses
         // An answer can fail after its status 200.

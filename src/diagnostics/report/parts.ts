@@ -30,7 +30,7 @@ import type { DrainFacts, Facts } from '../findings/facts.ts'
 import { type Finding, isStarting, sentenceOf } from '../findings/finding.ts'
 import { caseFindings } from '../findings/findings.ts'
 import { replicasOfInstance, sharedBy } from '../findings/replicas.ts'
-import type { BackupServer } from '../traffic/traffic-meter.ts'
+import type { BackupServer } from '../../metrics/index.ts'
 import { noteOf, sortedByName } from './headline.ts'
 import type { NamedHarm } from './verdict.ts'
 

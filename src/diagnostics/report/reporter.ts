@@ -31,6 +31,7 @@ import type { Facts } from '../findings/facts.ts'
 import { causeOf, type Finding, nextStepOf, isStarting } from '../findings/finding.ts'
 import { findingsOf, sleepingPools } from '../findings/findings.ts'
 import type { Warning } from '../../messages/index.ts'
+import { rateOf, type Sample } from '../../metrics/index.ts'
 import { collectFacts } from '../why/collect.ts'
 import { scaleReport } from '../why/scale.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
@@ -64,9 +65,9 @@ export interface ReporterDeps {
 const PASS_PAUSE_MS = 50
 /** The same from 1,000 servers. A pass then costs as much as a change in HAProxy, which is more urgent. */
 const HUGE_PASS_PAUSE_MS = 200
-/** Up to this many servers are read each second. Larger sites are read less often. */
+/** Up to this many servers are reported each second. Larger sites are reported less often. */
 const SERVERS_PER_SECOND = 40
-/** A reading of 5,000 servers has 4 MB, and delays changes. So from 1,000 servers, the time grows again. */
+/** A pass over 5,000 servers reads 4 MB, and delays changes. So from 1,000 servers, the time grows again. */
 const SERVERS_PER_SECOND_MAX = 200
 /** The time between two passes while there is no harm, no job and no change. */
 const QUIET_PASS_SECONDS = 10
@@ -96,6 +97,7 @@ export class Reporter {
   #momentJson = ''
   /** The requests a second of this balancer. Undefined in the first second. */
   #rate: number | undefined
+  #seconds = 0
   #watchers = 0
   #askedAtMs = Number.NEGATIVE_INFINITY
   /** Members with a server that fails its checks. */
@@ -154,10 +156,10 @@ export class Reporter {
       }),
     )
     scope.defer(this.#others.answer(() => this.#ownMessage()))
-    await balancing.traffic.read().catch(ignoreHaproxyError) // later readings count from here
     await this.#gaps.start()
     await this.#pass()
-    scope.run(signal => this.#everySecond(signal))
+    scope.defer(balancing.metrics.onSample(sample => this.#tick(sample)))
+    scope.defer(balancing.metrics.onMiss(() => this.#tick(undefined)))
     scope.defer(async () => {
       this.end('stop')
       await this.#passLoop
@@ -193,7 +195,7 @@ export class Reporter {
   }
 
   traffic(): TrafficHistory {
-    return this.#deps.balancing.traffic.history()
+    return this.#deps.balancing.metrics.history()
   }
 
   /** Calls `listener` at once with `report`, then with each event. @returns a function that ends this */
@@ -245,22 +247,15 @@ export class Reporter {
     this.#passLoop = undefined
   }
 
-  async #everySecond(signal: AbortSignal): Promise<void> {
-    for (let second = 1; ; second++) {
-      await sleep(this.#deps.sources.clock, 1_000, signal).catch(() => undefined)
-      if (signal.aborted || this.#bye !== undefined) return
-      await this.#tick(second).catch(failure => this.#logFailure(failure))
-    }
-  }
-
-  async #tick(second: number): Promise<void> {
-    const { balancing } = this.#deps
+  /** Runs each second. @param sample undefined if HAProxy has not answered */
+  #tick(sample: Sample | undefined): void {
+    if (this.#bye !== undefined) return
+    const second = ++this.#seconds
     this.#gaps.beat()
-    const reading = await balancing.traffic.read().catch(ignoreHaproxyError)
     const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
     const mayChangeHeadline = this.#tracker.addSecond(
       this.#wallMs(),
-      reading ?? this.#silenceOfHaproxy(),
+      sample ?? this.#silenceOfHaproxy(),
       otherRate,
     )
     const ended = this.#tracker.traffic.silence.takeNews()
@@ -274,9 +269,9 @@ export class Reporter {
       ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsForAllServers()) === 0
       : areServersDue
     if (this.#haveAddressesChanged() || mayChangeHeadline || isPassDue || ended) this.wake()
-    if (areServersDue && reading !== undefined) await this.#readServers().catch(ignoreHaproxyError)
-    this.#rate = reading?.total.requests ?? 0
-    this.#deps.traffic.add(reading, this.report().pools)
+    if (sample !== undefined && this.#tracker.addBackups(this.#wallMs(), sample.backups)) this.wake()
+    this.#rate = sample === undefined ? 0 : rateOf(sample)
+    this.#deps.traffic.add(sample, this.report().pools)
     if (this.#watchers > 0) void this.#sendTraffic(areServersDue)
     this.#askOthers()
     void this.#others.tell(
@@ -284,13 +279,7 @@ export class Reporter {
       this.#isWatched() || this.#tracker.traffic.silence.isBeginning,
     )
     const hasFailedLast = [this.#own, ...this.#others.messages()].some(harm => harm.hasFailedLast)
-    if (this.#bye === undefined) this.#onHarm.update(this.#now().report.verdict, hasFailedLast)
-  }
-
-  async #readServers(): Promise<void> {
-    const { traffic } = this.#deps.balancing
-    await traffic.readServers()
-    if (this.#tracker.addBackups(this.#wallMs(), traffic.backups())) this.wake()
+    this.#onHarm.update(this.#now().report.verdict, hasFailedLast)
   }
 
   /** The first holder that this agent sees is no move. */
@@ -342,7 +331,7 @@ export class Reporter {
     // Count failures now. Otherwise the headline could say "not affected" until the next reading.
     const mayHaveFailures = merged.length > 0 && this.#tracker.isReadable
     const newFailures = mayHaveFailures
-      ? await balancing.traffic.countNewFailures().catch(ignoreHaproxyError)
+      ? await balancing.metrics.countNewFailures().catch(ignoreHaproxyError)
       : 0
     if (this.#bye !== undefined) return
     this.#gaps.beat()
@@ -414,7 +403,7 @@ export class Reporter {
   ): HealthReport {
     const { sources, balancing, config, canAskOthers, deploys } = this.#deps
     const { node, cluster, nowMs } = facts
-    const pools = parts.poolsFor(facts, balancing.status(), balancing.traffic.backups(), canAskOthers)
+    const pools = parts.poolsFor(facts, balancing.status(), balancing.metrics.backups(), canAskOthers)
     const all = [this.#ownMessage(), ...this.#others.messages()]
     const verdict = verdictOf(all)
     const { isDown } = this.#tracker
@@ -490,7 +479,7 @@ export class Reporter {
     return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
   }
 
-  /** Returns the time between two readings of the servers' counters: 1 to 5 s, and 25 s for 5,000 servers. */
+  /** Returns the time between two reports of all servers: 1 to 5 s, and 25 s for 5,000 servers. */
   #secondsForAllServers(): number {
     const servers = this.#moment?.report.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
     const secondsMin = Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND_MAX))

@@ -10,12 +10,19 @@ import {
 import { groupBy, sleep, sumOf } from '../../base/index.ts'
 import { count, mapOf, optional, row, type RowOf, validated } from '../../codec/index.ts'
 import { type Absence, absenceText } from '../../messages/index.ts'
+import {
+  addTo,
+  countUpTo,
+  HISTOGRAM,
+  type Metrics,
+  NO_TRAFFIC,
+  percentilesOf,
+  type Sample,
+  type Series,
+} from '../../metrics/index.ts'
 import { type AskDeps, askBalancer, askForFigures, otherBalancersOf } from '../traffic/ask-balancers.ts'
-import { addTo, countUpTo, percentilesOf } from '../traffic/histogram.ts'
-import { RecentTimes, WINDOW } from '../traffic/recent-times.ts'
 import { type AllFigures, failuresOf, historyOf } from '../traffic/site-figures.ts'
 import { addTally, ALL, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
-import type { Reading, TrafficMeter } from '../traffic/traffic-meter.ts'
 import {
   type FigureQuery,
   OWN_FIGURES,
@@ -25,7 +32,7 @@ import {
 import { Timeline } from './timeline.ts'
 
 export interface SiteTrafficDeps extends AskDeps {
-  readonly meter: Pick<TrafficMeter, 'figuresOf'>
+  readonly metrics: Pick<Metrics, 'all' | 'ofPool' | 'ofServer'>
   readonly store: TrafficStore
   /** The setting `access_log`. */
   readonly wantsAccessLog: () => boolean
@@ -33,6 +40,9 @@ export interface SiteTrafficDeps extends AskDeps {
 
 const SERVERS_MAX = 20_000
 const RATE = validated((json): json is number => typeof json === 'number' && json >= 0 && json < 1e9)
+
+/** The times of the newest answers, and the length of the time in which they came. */
+const WINDOW = row({ times: HISTOGRAM, windowMs: count() })
 
 const PART = row({
   requests: RATE,
@@ -56,7 +66,6 @@ const WAIT_MS = 700
 const ANSWER_VALID_MS = 3_500
 /** Only every tenth second is kept for a look back, and at most so many characters of them. */
 const PAST = { pauseMs: 10_000, charactersMax: 4 * 2 ** 20 }
-const NO_TRAFFIC = { requests: 0, failed: 0, waiting: 0 }
 
 /**
  * The traffic of all balancers. Each one keeps only its own, and asks the others while somebody looks.
@@ -64,16 +73,11 @@ const NO_TRAFFIC = { requests: 0, failed: 0, waiting: 0 }
  */
 export class SiteTraffic {
   readonly #deps: SiteTrafficDeps
-  readonly #times = {
-    ofPools: new RecentTimes(),
-    ofAll: new RecentTimes(),
-    ofServers: new RecentTimes(),
-  }
   readonly #past = new Timeline<{ readonly atMs: number; readonly json: string }>(PAST.charactersMax)
   readonly #heard = new Map<string, { readonly answer: OwnTraffic | Absence; readonly atMs: number }>()
   readonly #asking = new Map<string, Promise<void>>()
   /** Undefined while HAProxy does not answer. */
-  #reading: Reading | undefined
+  #reading: Sample | undefined
   #pools: readonly ReportPool[] = []
   #hasLog = true
   #keptAtMs = 0
@@ -83,16 +87,12 @@ export class SiteTraffic {
   }
 
   /** Call this each second. @param pools give the servers their ids */
-  add(reading: Reading | undefined, pools: readonly ReportPool[]): void {
+  add(reading: Sample | undefined, pools: readonly ReportPool[]): void {
     this.#reading = reading
     this.#pools = pools
     if (reading === undefined) return
-    const { atMs, timed: answers = [] } = reading
-    const nowMs = this.#deps.clock.nowMs()
+    const atMs = reading.wallMs
     this.#hasLog = reading.timed !== undefined
-    this.#times.ofAll.add(answers, () => ALL, nowMs)
-    this.#times.ofPools.add(answers, ({ pool }) => pool, nowMs)
-    this.#times.ofServers.add(answers, ({ pool, address }) => `${pool} ${address}`, nowMs)
     this.#deps.store.add(slotOf(reading))
     if (Math.abs(atMs - this.#keptAtMs) < PAST.pauseMs) return
     this.#keptAtMs = atMs
@@ -198,21 +198,22 @@ export class SiteTraffic {
     this.#heard.set(name, { answer: whole, atMs: this.#deps.clock.nowMs() })
   }
 
-  #own({ total, pools }: Reading, withServers: boolean): OwnTraffic {
-    const nowMs = this.#deps.clock.nowMs()
-    const { ofAll, ofPools, ofServers } = this.#times
-    const parts = Object.entries(pools).map(
-      ([pool, figures]) => [pool, { ...figures, window: ofPools.windowOf(pool, nowMs) }] as const,
-    )
+  #own({ pools }: Sample, withServers: boolean): OwnTraffic {
+    const { clock, metrics } = this.#deps
+    const partOf = (series: Series | undefined): Part => ({
+      ...(series?.figures ?? NO_TRAFFIC),
+      window: series?.recentTimes(clock.nowMs()),
+    })
+    const parts = [...pools.keys()].map(pool => [pool, partOf(metrics.ofPool(pool))] as const)
     const servers = (withServers ? this.#pools : []).flatMap(({ name: pool, servers }) =>
-      servers.flatMap(({ id, address = '', isSlow }) => {
-        const figures = this.#deps.meter.figuresOf(pool, address, isSlow)
-        const window = ofServers.windowOf(`${pool} ${address}`, nowMs)
-        return figures === undefined ? [] : [[id, { ...figures, window }] as const]
+      servers.map(({ id, address = '', isSlow }) => {
+        const series = metrics.ofServer(pool, address)
+        // A slow server gets few requests, but its answer time is what people look for.
+        return [id, isSlow ? { ...partOf(series), answerMs: series?.meanMs } : partOf(series)] as const
       }),
     )
     return {
-      pools: new Map<string, Part>([[ALL, { ...total, window: ofAll.windowOf(ALL, nowMs) }], ...parts]),
+      pools: new Map([[ALL, partOf(metrics.all)], ...parts]),
       servers: withServers ? new Map(servers) : undefined,
     }
   }
@@ -280,10 +281,11 @@ function sumParts(parts: readonly Part[]): Figures {
   }
 }
 
-function slotOf({ atMs, elapsedMs, isSampled, total, pools, timed = [] }: Reading): Slot {
+function slotOf({ wallMs, spanMs, isSampled, pools, timed = [] }: Sample): Slot {
   const answersOf = groupBy(timed, ({ pool }) => pool)
-  const tallies = Object.entries(pools).flatMap(([pool, reading]) => {
-    const { requestCount: requests, failedCount: failed, waiting, failures } = reading
+  const tallies = [...pools].flatMap(([pool, reading]) => {
+    const { requests, failed, failures } = reading
+    const waiting = reading.waiting + reading.queued
     const counts = (answersOf.get(pool) ?? []).map(({ bucket, weight }) => [bucket, weight] as const)
     const isIdle = requests + failed + waiting + failures.length + counts.length === 0
     return isIdle
@@ -294,7 +296,7 @@ function slotOf({ atMs, elapsedMs, isSampled, total, pools, timed = [] }: Readin
     (sum, [, tally]) => addTally(sum, { ...tally, failures: [] }),
     emptyTally(),
   )
-  const withAll =
-    tallies.length === 0 ? [] : [[ALL, { ...all, waiting: total.waiting }] as const, ...tallies]
-  return { atMs, measuredMs: elapsedMs, isSampled, pools: new Map(withAll) }
+  const waiting = tallies.reduce((sum, [, tally]) => sum + tally.waiting, 0)
+  const withAll = tallies.length === 0 ? [] : [[ALL, { ...all, waiting }] as const, ...tallies]
+  return { atMs: wallMs, measuredMs: spanMs, isSampled, pools: new Map(withAll) }
 }

@@ -1,6 +1,6 @@
 import { groupBy } from '../../base/index.ts'
 import type { AccessRecord } from '../../haproxy/index.ts'
-import { isAbandoned, isFailedCall } from './failures.ts'
+import { isAbandoned, isFailedCall } from '../../metrics/index.ts'
 import { RECENT_MS } from '../findings/cases.ts'
 import type { RequestCause } from '../../messages/index.ts'
 

@@ -9,8 +9,7 @@ import type {
 } from '../../api/index.ts'
 import { groupBy, sumOf } from '../../base/index.ts'
 import { failureText, type FigureLack, gapText, lackText } from '../../messages/index.ts'
-import { mergeFailures } from './failures.ts'
-import { countUpTo, percentilesOf } from './histogram.ts'
+import { countUpTo, mergeFailures, percentilesOf } from '../../metrics/index.ts'
 import { addTally, ALL, emptyTally, POOLS_MAX, type Slot, startOfStep, type Tally } from './slot.ts'
 import { type FigureQuery, type OwnFigures, STEPS } from './traffic-store.ts'
 

@@ -1,7 +1,14 @@
 /** The traffic of one balancer in one step of time. Slots can be added. They are the same on disk and between agents. */
 import { count, flag, listOf, mapOf, row } from '../../codec/index.ts'
-import { FAILURE, type Failure, mergeFailures, TIME } from './failures.ts'
-import { addTo, HISTOGRAM, type Histogram } from './histogram.ts'
+import {
+  addTo,
+  FAILURE,
+  type Failure,
+  HISTOGRAM,
+  type Histogram,
+  mergeFailures,
+  TIME,
+} from '../../metrics/index.ts'
 
 /** The requests of a pool, or of several. */
 export interface Tally {

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import type { Range } from '../../api/index.ts'
 import { type Clock, type Log, messageOf } from '../../base/index.ts'
 import { INVALID, listOf, oneOf, optional, row, type RowOf } from '../../codec/index.ts'
+import { TIME } from '../../metrics/index.ts'
 import { LineFiles } from './drivers/line-files.ts'
-import { TIME } from './failures.ts'
 import { addSlot, ALL, emptySlot, SLOT, type Slot, startOfStep, type Tally } from './slot.ts'
 
 const MINUTE_MS = 60_000

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { sampleOf } from '../../../test/support/sample-traffic.ts'
 import type { AccessRecord } from '../../haproxy/index.ts'
 import { TrafficWatch } from './traffic-watch.ts'
 
@@ -11,15 +12,14 @@ function watchAfter(end: typeof GAVE_UP, clients: readonly string[], isAnswering
   const earlyEnds = clients.map(
     (client): AccessRecord => ({ ...request, ...end, client, pool: 'web', server: 'web-1' }),
   )
-  const total = { requests: 10, failed: 4, waiting: 0 }
-  const counts = { requestCount: 10, failedCount: 4, abandonedCount: end === GAVE_UP ? 4 : 0 }
-  const web = { ...total, ...counts, isAnswering, queued: 0, hasWaited: false, failures: [] }
+  const web = {
+    requests: 10,
+    failed: 4,
+    abandoned: end === GAVE_UP ? 4 : 0,
+    answers: isAnswering ? 6 : 0,
+  }
   const watch = new TrafficWatch()
-  watch.add(
-    1_000,
-    { atMs: 1_000, total, pools: { web }, earlyEnds, elapsedMs: 1_000, timed: [], isSampled: false },
-    0,
-  )
+  watch.add(1_000, sampleOf({ web }, { earlyEnds }), 0)
   return watch
 }
 

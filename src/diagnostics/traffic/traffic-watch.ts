@@ -1,13 +1,12 @@
 import { groupBy, sumOf } from '../../base/index.ts'
 import type { NotableVisitors } from '../../haproxy/index.ts'
 import type { Warning } from '../../messages/index.ts'
+import { type BackupServer, isAbandoned, rateOf, type Sample } from '../../metrics/index.ts'
 import { RECENT_MS } from '../findings/cases.ts'
-import { isAbandoned } from './failures.ts'
 import { RequestCauses } from './request-causes.ts'
 import { Silence } from './silence.ts'
-import type { BackupServer, Reading } from './traffic-meter.ts'
 
-/** A request counts for the harm for ten readings. */
+/** A request counts for the harm for ten samples. */
 export const WINDOW_MS = 9_500
 /**
  * The harm is `users` from this share of a pool's requests. A scanner makes one or two fail, so with
@@ -21,10 +20,10 @@ const FAILED = { shareMin: 0.05, countMin: 3, shareOfFewMin: 0.25 }
 const ABANDONED_MIN = 3
 /** A proxy in front sends at least this share of all requests, and this many in a minute. */
 const PROXY = { shareMin: 0.5, requestsMin: 3 }
-/** Requests queue in every short peak. A queue counts if it lasts for this many readings. */
-const QUEUE_READINGS = 3
-/** The share of failed requests is a mean of this many readings, so that it does not jump. */
-const SHARE_READINGS = 3
+/** Requests queue in every short peak. A queue counts if it lasts for this many samples. */
+const QUEUE_SAMPLES = 3
+/** The share of failed requests is a mean of this many samples, so that it does not jump. */
+const SHARE_SAMPLES = 3
 /** A good answer is evidence for this long. */
 const ANSWER_VALID_MS = 60_000
 /** A pool stalls if so many requests have come since its last answer, and the first one is so old. */
@@ -52,7 +51,7 @@ export interface PoolOutcome {
 export class TrafficWatch {
   readonly silence = new Silence()
   /** The newest is last. */
-  #readings: readonly Reading[] = []
+  #samples: readonly Sample[] = []
   #backups: readonly (BackupServer & { readonly atMs: number })[] = []
   /** Requests a second, in the last minute. */
   #rates: readonly number[] = []
@@ -66,19 +65,19 @@ export class TrafficWatch {
 
   /**
    * Call this each second.
-   * @param reading undefined if HAProxy has not answered
+   * @param sample undefined if HAProxy has not answered
    * @param otherRate requests a second on other balancers
    * @returns true if the warnings or the evidence have changed
    */
-  add(atMs: number, reading: Reading | undefined, otherRate: number): boolean {
+  add(atMs: number, sample: Sample | undefined, otherRate: number): boolean {
     const summary = (ms: number) =>
       JSON.stringify([this.warnings(), this.evidence(ms), this.#failedAtMs.size, this.#backups.length])
-    const before = summary(this.#readings.at(-1)?.atMs ?? atMs)
+    const before = summary(this.#samples.at(-1)?.wallMs ?? atMs)
     // If the clock was set back, old entries would stay until it has caught up.
-    const isRecent = (entry: { readonly atMs: number }) => Math.abs(atMs - entry.atMs) < WINDOW_MS
-    this.#readings = this.#readings.filter(isRecent)
-    this.#backups = this.#backups.filter(isRecent)
-    if (reading !== undefined) this.#addReading({ ...reading, atMs }, otherRate)
+    const isRecent = (entryMs: number) => Math.abs(atMs - entryMs) < WINDOW_MS
+    this.#samples = this.#samples.filter(({ wallMs }) => isRecent(wallMs))
+    this.#backups = this.#backups.filter(backup => isRecent(backup.atMs))
+    if (sample !== undefined) this.#addSample({ ...sample, wallMs: atMs }, otherRate)
     return summary(atMs) !== before
   }
 
@@ -89,14 +88,14 @@ export class TrafficWatch {
 
   /** These warnings become findings. */
   warnings(): Warning[] {
-    const newCauses = this.#causes.since((this.#readings[0]?.atMs ?? Number.POSITIVE_INFINITY) - 1_000)
+    const newCauses = this.#causes.since((this.#samples[0]?.wallMs ?? Number.POSITIVE_INFINITY) - 1_000)
     const lasting = this.#causes.since(0).filter(({ code }) => !PASSING_CAUSES.includes(code))
     const warnings: Warning[] = [...lasting, ...this.#visitorWarnings()]
-    for (const [pool, { queued }] of Object.entries(this.#readings.at(-1)?.pools ?? {})) {
-      const readings = this.#readingsOf(pool)
-      const failed = sumOf(readings, 'failedCount')
-      const queues = readings.slice(-QUEUE_READINGS).filter(reading => reading.queued > 0)
-      if (queues.length === QUEUE_READINGS) warnings.push({ code: 'requests-queue', pool, queued })
+    for (const [pool, { queued }] of this.#samples.at(-1)?.pools ?? []) {
+      const samples = this.#samplesOf(pool)
+      const failed = sumOf(samples, 'failed')
+      const queues = samples.slice(-QUEUE_SAMPLES).filter(sample => sample.queued > 0)
+      if (queues.length === QUEUE_SAMPLES) warnings.push({ code: 'requests-queue', pool, queued })
       const cause = newCauses.find(cause => cause.pool === pool && cause.code !== 'answer-timed-out')
       if (failed > 0) warnings.push({ code: 'requests-fail', pool, failed, cause })
     }
@@ -106,16 +105,16 @@ export class TrafficWatch {
   /** Lists the pools in which a request has failed, has waited, or has gone to a backup server. */
   outcomes(): PoolOutcome[] {
     const backups = groupBy(this.#backups, ({ pool }) => pool)
-    const pools = new Set([...Object.keys(this.#readings.at(-1)?.pools ?? {}), ...backups.keys()])
+    const pools = new Set([...(this.#samples.at(-1)?.pools.keys() ?? []), ...backups.keys()])
     return [...pools].flatMap(pool => {
-      const readings = this.#readingsOf(pool)
-      const failed = sumOf(readings, 'failedCount')
-      const hasWaited = readings.some(reading => reading.hasWaited)
+      const samples = this.#samplesOf(pool)
+      const failed = sumOf(samples, 'failed')
+      const hasWaited = samples.some(sample => sample.hasWaited)
       const backup = backups.get(pool)?.at(-1)?.name
       if (failed === 0 && !hasWaited && backup === undefined) return []
-      const last = readings.slice(-SHARE_READINGS)
-      const failing = last.slice(last.findLastIndex(({ failedCount }) => failedCount === 0) + 1)
-      const failedShare = sumOf(failing, 'failedCount') / Math.max(1, sumOf(failing, 'requestCount'))
+      const last = samples.slice(-SHARE_SAMPLES)
+      const failing = last.slice(last.findLastIndex(sample => sample.failed === 0) + 1)
+      const failedShare = sumOf(failing, 'failed') / Math.max(1, sumOf(failing, 'requests'))
       return { pool, failed, failsOften: this.#failsOften(pool), failedShare, hasWaited, backup }
     })
   }
@@ -128,7 +127,7 @@ export class TrafficWatch {
     return atMs - this.#answeredAtMs < ANSWER_VALID_MS ? 'answers' : 'nothing'
   }
 
-  /** True if a request was answered in the last two readings. */
+  /** True if a request was answered in the last two samples. */
   isAnswering(atMs: number): boolean {
     return atMs - this.#answeredAtMs < 2_000
   }
@@ -143,49 +142,49 @@ export class TrafficWatch {
     this.#failedAtMs.delete(pool)
   }
 
-  #addReading(reading: Reading, otherRate: number): void {
-    const { atMs, total, pools } = reading
-    this.#readings = [...this.#readings, reading]
-    this.#causes.add(reading.earlyEnds, atMs)
-    this.#visitors = reading.visitors ?? this.#visitors
-    this.#rates = [...this.#rates, total.requests].slice(-60)
-    this.silence.add(atMs, total.requests, this.#visitors.addressCount, otherRate)
-    for (const [pool, { isAnswering, requestCount, failedCount }] of Object.entries(pools)) {
+  #addSample(sample: Sample, otherRate: number): void {
+    const { wallMs: atMs, pools } = sample
+    const rate = rateOf(sample)
+    this.#samples = [...this.#samples, sample]
+    this.#causes.add(sample.earlyEnds, atMs)
+    this.#visitors = sample.visitors ?? this.#visitors
+    this.#rates = [...this.#rates, rate].slice(-60)
+    this.silence.add(atMs, rate, this.#visitors.addressCount, otherRate)
+    for (const [pool, { answers, requests, failed }] of pools) {
+      const isAnswering = answers > 0
       // An answer with 5xx is an answer, too.
-      const hasGoodAnswer = isAnswering && (failedCount === 0 || failedCount < requestCount)
+      const hasGoodAnswer = isAnswering && (failed === 0 || failed < requests)
       if (hasGoodAnswer) this.#answeredAtMs = atMs
       if (hasGoodAnswer) this.#failedAtMs.delete(pool)
-      else if (failedCount > 0) this.#failedAtMs.set(pool, atMs)
-      const { requests = 0, sinceMs = atMs } = this.#open.get(pool) ?? {}
+      else if (failed > 0) this.#failedAtMs.set(pool, atMs)
+      const { requests: earlier = 0, sinceMs = atMs } = this.#open.get(pool) ?? {}
       // Connections of mode tcp, and clients that leave at once, have no answer. So a stall ends by itself.
       const isOld = atMs - sinceMs > ANSWER_VALID_MS
-      if (isAnswering || failedCount > 0 || isOld) this.#open.delete(pool)
-      else if (requestCount > 0) this.#open.set(pool, { requests: requests + requestCount, sinceMs })
+      if (isAnswering || failed > 0 || isOld) this.#open.delete(pool)
+      else if (requests > 0) this.#open.set(pool, { requests: earlier + requests, sinceMs })
     }
-    for (const pool of this.#open.keys()) if (!Object.hasOwn(pools, pool)) this.#open.delete(pool)
+    for (const pool of this.#open.keys()) if (!pools.has(pool)) this.#open.delete(pool)
     for (const [pool, failedAtMs] of this.#failedAtMs)
-      if (atMs - failedAtMs > RECENT_MS || !Object.hasOwn(pools, pool)) this.#failedAtMs.delete(pool)
+      if (atMs - failedAtMs > RECENT_MS || !pools.has(pool)) this.#failedAtMs.delete(pool)
   }
 
-  #readingsOf(pool: string) {
-    return this.#readings.flatMap(({ pools }) => (Object.hasOwn(pools, pool) && pools[pool]) || [])
+  #samplesOf(pool: string) {
+    return this.#samples.flatMap(({ pools }) => pools.get(pool) ?? [])
   }
 
   /** Each pool has its own share. Otherwise a large site would hide the end of a small one. */
   #failsOften(pool: string): boolean {
-    const readings = this.#readingsOf(pool)
-    const earlyEnds = this.#readings.flatMap(reading =>
-      reading.earlyEnds.filter(end => end.pool === pool),
-    )
+    const samples = this.#samplesOf(pool)
+    const earlyEnds = this.#samples.flatMap(sample => sample.earlyEnds.filter(end => end.pool === pool))
     const uploads = earlyEnds.filter(({ isStalledUpload }) => isStalledUpload)
     const clients = [...earlyEnds.filter(isAbandoned), ...uploads].map(({ client }) => client)
-    const hanging = readings.filter(({ isAnswering }) => !isAnswering)
+    const hanging = samples.filter(({ answers }) => answers === 0)
     const isGeneral =
-      new Set(clients).size >= ABANDONED_MIN || sumOf(hanging, 'abandonedCount') >= ABANDONED_MIN
-    const excused = isGeneral ? 0 : sumOf(readings, 'abandonedCount') + uploads.length
-    const failed = sumOf(readings, 'failedCount') - excused
+      new Set(clients).size >= ABANDONED_MIN || sumOf(hanging, 'abandoned') >= ABANDONED_MIN
+    const excused = isGeneral ? 0 : sumOf(samples, 'abandoned') + uploads.length
+    const failed = sumOf(samples, 'failed') - excused
     const shareMin = failed >= FAILED.countMin ? FAILED.shareMin : FAILED.shareOfFewMin
-    return failed > 0 && failed >= shareMin * sumOf(readings, 'requestCount')
+    return failed > 0 && failed >= shareMin * sumOf(samples, 'requests')
   }
 
   #visitorWarnings(): Warning[] {

@@ -14,6 +14,7 @@ import { checkReadiness, readinessOf, type ServiceStatus } from '../../superviso
 import type { AgentFacts, ProbeFacts, PoolFacts, ServerFacts, ServiceFacts } from '../findings/facts.ts'
 import { RECENT_MS } from '../findings/cases.ts'
 import { toSentence } from '../../messages/index.ts'
+import type { Series } from '../../metrics/index.ts'
 import { findSites } from './site-search.ts'
 import type { Sources } from './sources.ts'
 import { matchesServer } from './search-term.ts'
@@ -105,6 +106,7 @@ async function serverFacts(
   const probed = new Set(candidates.slice(0, PROBES_MAX))
   const factsOf = async (server: PoolServer): Promise<ServerFacts> => {
     const { pool, name, reason, weight } = server
+    const series = balancer.metrics.ofServer(pool, formatAddress(server))
     const drift = drifts.findLast(drift => drift.server === `${pool}/${name}`)
     const target = probed.has(server) ? checkTarget(balancer.settings().pools[pool], server) : undefined
     return {
@@ -114,9 +116,8 @@ async function serverFacts(
       reason: toSentence(reason),
       why: reason.code,
       haproxyWeight: weight, // replaced in the next line if HAProxy has the server
-      ...statisticsFor(byName, byAddress, server),
-      // HAProxy's counters can be older than this agent. They say nothing about the present.
-      recent: balancer.traffic.lastRequestsOf(pool, formatAddress(server)) ?? NO_REQUESTS,
+      ...statisticsFor(byName, byAddress, server, series),
+      recent: series?.recentRequests(clock.nowMs()) ?? NO_REQUESTS,
       drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
       probe: target && (await probeServer(sources, target, probeMs)),
     }
@@ -127,7 +128,7 @@ async function serverFacts(
 function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
   if (balancer === undefined) return []
   const settings = balancer.settings().pools
-  const backups = new Set(balancer.traffic.backups().map(({ pool, name }) => `${pool}/${name}`))
+  const backups = new Set(balancer.metrics.backups().map(({ pool, name }) => `${pool}/${name}`))
   const withoutBackups = <T extends { readonly name: string }>(pool: string, servers: readonly T[]) =>
     servers.filter(({ name }) => !backups.has(`${pool}/${name}`))
   return balancer
@@ -148,7 +149,7 @@ function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
 
 async function readStatistics({ balancer, log }: Sources): Promise<readonly ServerStatistics[]> {
   try {
-    return (await balancer?.statisticsSinceStart()) ?? []
+    return (await balancer?.serverStatistics()) ?? []
   } catch (failure) {
     if (!(failure instanceof MusterError)) throw failure
     log.debug({ reason: messageOf(failure) }, 'cannot ask HAProxy for its servers')
@@ -160,7 +161,12 @@ type PoolServer = ServerStatus & { readonly pool: string }
 
 type Rows = ReadonlyMap<string | undefined, readonly ServerStatistics[]>
 
-function statisticsFor(byName: Rows, byAddress: Rows, server: PoolServer): Partial<ServerFacts> {
+function statisticsFor(
+  byName: Rows,
+  byAddress: Rows,
+  server: PoolServer,
+  series: Series | undefined,
+): Partial<ServerFacts> {
   const address = formatAddress(server)
   // A free slot in HAProxy keeps its last address, so the slot's name must match too.
   const rows =
@@ -174,7 +180,10 @@ function statisticsFor(byName: Rows, byAddress: Rows, server: PoolServer): Parti
   // A pool has a second backend with the same servers, for requests that are unsafe to repeat.
   const unsafe = byName.get(found.server)?.find(row => row.backend === `${found.backend}.unsafe`)
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
-  return { status, haproxyWeight: weight, check, statusAgeMs, traffic: total }
+  // HAProxy's own counters include the errors of versions that are gone, and a reload resets them.
+  const { requests = 0, errors = 0, connectErrors = 0, broken = 0 } = series?.totals ?? {}
+  const counts = { requests, errors5xx: errors, connectErrors, responseErrors: broken }
+  return { status, haproxyWeight: weight, check, statusAgeMs, traffic: { ...total, ...counts } }
 }
 
 type Traffic = ServerStatistics['traffic']
@@ -182,13 +191,10 @@ type Traffic = ServerStatistics['traffic']
 function addTraffic(a: Traffic, b: Traffic): Traffic {
   const quietTimes = [a.quietMs, b.quietMs].filter(ms => ms !== undefined)
   return {
+    ...a,
     sessions: a.sessions + b.sessions,
     queued: a.queued + b.queued,
     perSecond: a.perSecond + b.perSecond,
-    requests: a.requests + b.requests,
-    errors5xx: a.errors5xx + b.errors5xx,
-    connectErrors: a.connectErrors + b.connectErrors,
-    responseErrors: a.responseErrors + b.responseErrors,
     retries: a.retries + b.retries,
     redispatches: a.redispatches + b.redispatches,
     quietMs: quietTimes.length === 0 ? undefined : Math.min(...quietTimes),

@@ -8,7 +8,7 @@ import type { ServiceStatus } from '../../supervisor/index.ts'
 import type { BalancerSettings } from '../../config/index.ts'
 import type { BalancerDrains } from '../../drain/index.ts'
 import type { Balancer, BalancerStatus, ServerStatistics } from '../../haproxy/index.ts'
-import type { TrafficMeter } from '../traffic/traffic-meter.ts'
+import type { Metrics } from '../../metrics/index.ts'
 import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/index.ts'
 import type { AddressStatus } from '../../vip/index.ts'
 import type { OtherAgents } from './other-agents.ts'
@@ -17,7 +17,7 @@ import type { PeerQueries } from '../../cluster/index.ts'
 /** The facts that the balancer of this node provides. */
 export interface BalancerSource {
   readonly balancer: Pick<Balancer, 'countWaiting' | 'onReceipt'>
-  readonly traffic: TrafficMeter
+  readonly metrics: Metrics
   readonly drains: BalancerDrains
   providers(): readonly ReportProvider[]
   status(): BalancerStatus
@@ -26,7 +26,8 @@ export interface BalancerSource {
   titles(): ReadonlyMap<string, string>
   /** The default pools that answer 404, because they have never been used. */
   unusedPools(): readonly string[]
-  statisticsSinceStart(): Promise<readonly ServerStatistics[]>
+  /** @throws RuntimeSocketError */
+  serverStatistics(): Promise<readonly ServerStatistics[]>
 }
 
 /** The parts of this agent that provide facts. */

@@ -2,17 +2,13 @@ import type { Clock } from '../../base/index.ts'
 import { VISITORS_TABLE } from '../config/config.ts'
 import { NEARLY_FULL } from '../file/visitors.ts'
 import {
-  type BackendCounters,
   type LongSessions,
   type ServerCounters,
   type ServerStatistics,
   parseLongSessions,
   parseServers,
-  parseBackends,
   parseStatistics,
-  parseTunnels,
   parseVisitors,
-  SHOW_BACKENDS,
   SHOW_STATISTICS,
   statRows,
   type Visitor,
@@ -69,37 +65,6 @@ export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string
   return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
     parseLongSessions(await session.command('show sess')),
   )
-}
-
-/** The counters of one worker. */
-export interface WorkerCounters {
-  readonly pid: number | undefined
-  readonly backends: readonly BackendCounters[]
-}
-
-/** Reads the counters of all backends in the current worker. @throws RuntimeSocketError */
-export function workerCounters(sockets: Sockets, clock: Clock): Promise<WorkerCounters> {
-  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => ({
-    pid: workerOf(await session.command('show info'))?.pid,
-    backends: parseBackends(await session.command(SHOW_BACKENDS)),
-  }))
-}
-
-/** Counts the tunnels of each `backend/server`. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */
-export function countTunnels(sockets: Sockets, clock: Clock): Promise<Map<string, number>> {
-  return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
-    parseTunnels(await session.command('show sess')),
-  )
-}
-
-/** Reads the counters of all backends in all workers from before a reload. @throws RuntimeSocketError */
-export async function oldWorkerCounters({ master }: Sockets, clock: Clock): Promise<BackendCounters[]> {
-  const { oldWorkerPids } = await showProcesses(master, clock)
-  const options = { timeoutMs: QUICK_TIMEOUT_MS, clock }
-  const counters: BackendCounters[] = []
-  for (const pid of oldWorkerPids)
-    counters.push(...parseBackends(await askMaster(master, `@!${pid} ${SHOW_BACKENDS}`, options)))
-  return counters
 }
 
 /** Maps the clients of all workers from before a reload to the age of their request, ms. @throws RuntimeSocketError */

@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '../../base/index.ts'
+import { type Clock, groupBy, sleep, sumOf } from '../../base/index.ts'
 import { numberIn } from '../runtime/commands.ts'
 import { type BackendCounters, parseBackends, SHOW_BACKENDS } from '../runtime/statistics.ts'
 import {
@@ -22,10 +22,16 @@ const SUMS = [
 
 type Sums = Record<(typeof SUMS)[number], number>
 
+/** The counters of a backend in all workers. */
+export interface BackendTotals extends BackendCounters {
+  /** Requests and tunnels in workers from before a reload. They are not part of `open`. */
+  readonly openInOldWorkers: number
+}
+
 const TIMEOUT_MS = 1_000
 /** Each idle connection to an old worker brings one more request. Busy clients send it in this time. */
 const LAST_REQUESTS_MS = 250
-/** Older workers have only long streams left. */
+/** Older workers have only long streams left, so they are read in turn, one at a time. */
 const OLD_WORKERS_READ = 2
 const WORKERS_KEPT = 16
 
@@ -38,7 +44,10 @@ export class RunningTotals {
   #totals = new Map<string, Sums>()
   /** Sessions with workers that are being replaced. A worker does not end while it has one. */
   readonly #held = new Set<RuntimeSession>()
+  /** The last answer of each worker from before a reload, by its pid. */
+  readonly #old = new Map<number, readonly BackendCounters[]>()
   #isReadingOld = false
+  #turn = 0
 
   constructor(sockets: Sockets, clock: Clock) {
     this.#sockets = sockets
@@ -50,11 +59,16 @@ export class RunningTotals {
    * since the first call.
    * @param oldPids the workers from before a reload, the newest first. @throws RuntimeSocketError
    */
-  async read(oldPids: readonly number[] = []): Promise<BackendCounters[]> {
+  async read(oldPids: readonly number[] = []): Promise<BackendTotals[]> {
     const { backends } = await withSession(this.#sockets, this.#options, session => this.#ask(session))
     for (const session of this.#held) await this.#ask(session).catch(() => undefined)
-    void this.#readOld(oldPids.slice(0, OLD_WORKERS_READ))
-    const totals = backends.map(counters => ({ ...counters, ...this.#totals.get(counters.backend) }))
+    void this.#readOld(oldPids)
+    const old = groupBy([...this.#old.values()].flat(), ({ backend }) => backend)
+    const totals = backends.map(counters => ({
+      ...counters,
+      ...this.#totals.get(counters.backend),
+      openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
+    }))
     this.#totals = new Map(totals.map(counters => [counters.backend, sumsOf(name => counters[name])]))
     return totals
   }
@@ -88,11 +102,17 @@ export class RunningTotals {
 
   /** Nobody waits for this, because an old worker may hang. Its numbers are in the next reading. */
   async #readOld(pids: readonly number[]): Promise<void> {
+    for (const pid of this.#old.keys()) if (!pids.includes(pid)) this.#old.delete(pid)
     if (this.#isReadingOld) return
     this.#isReadingOld = true
-    for (const pid of pids.filter(old => this.#workers.has(old))) {
+    const older = pids.slice(OLD_WORKERS_READ)
+    const inTurn = older.filter((_, index) => index === this.#turn % older.length)
+    this.#turn++
+    for (const pid of [...pids.slice(0, OLD_WORKERS_READ), ...inTurn]) {
       const answer = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
-      this.#add(pid, parseBackends(await answer.catch(() => '')))
+      const backends = parseBackends(await answer.catch(() => ''))
+      this.#old.set(pid, backends)
+      if (this.#workers.has(pid)) this.#add(pid, backends) // the counts of others are older than this agent
     }
     this.#isReadingOld = false
   }

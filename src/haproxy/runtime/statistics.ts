@@ -68,7 +68,6 @@ function countersOf(row: StatRow) {
   const ended = count('stot') - count('scur')
   return {
     backend: row('pxname'),
-    isHttp,
     /** Requests and tunnels that are open now, also requests that wait. In mode tcp: connections. */
     open: count('scur'),
     /** Servers that take new requests. */
@@ -162,18 +161,6 @@ export function parseLongSessions(sessions: string): Map<string, LongSessions> {
   return found
 }
 
-/**
- * Counts the tunnels of each `backend/server` in the answer to `show sess`. No counter has them. In a tunnel, HAProxy
- * analyses neither direction any more (`an=00h`; seen in versions 2.6 and 3.2). All sessions of mode tcp look so.
- */
-export function parseTunnels(sessions: string): Map<string, number> {
-  const tunnels = new Map<string, number>()
-  const lines = sessions.matchAll(/ be=(\S+) srv=(\S+) .* rq\[[^\]]*an=00h[^\]]*\] rp\[[^\]]*an=00h/g)
-  for (const [, backend, server] of lines)
-    tunnels.set(`${backend}/${server}`, (tunnels.get(`${backend}/${server}`) ?? 0) + 1)
-  return tunnels
-}
-
 /** Counts running and waiting requests and tunnels. */
 export function sessionsOn(server: ServerStatistics | undefined): number {
   return server === undefined ? 0 : server.traffic.sessions + server.traffic.queued
@@ -207,8 +194,6 @@ function statisticsOf(row: StatRow) {
     /** For example `UP`, `DOWN 1/2`, `MAINT`, `DRAIN` or `no check`. */
     status: row('status'),
     weight: numberIn(row('weight')),
-    /** True for a `backup` server of the operator. The request queue, `door`, is none. */
-    isBackup: row('bck') === '1' && row('svname') !== 'door',
     /** Time since the last change between UP and DOWN, ms. Undefined if there was none. */
     statusAgeMs: millisecondsIn(row('lastchg')),
     check: checkOf(row),

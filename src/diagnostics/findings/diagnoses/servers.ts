@@ -112,7 +112,7 @@ export const SERVER_DIAGNOSES = {
     severity: 'wrong',
     sentence: about => {
       const { errors5xx, requests, connectErrors } = about.server?.traffic ?? {}
-      return say`${nameAndTraffic(about)} and its checks pass, but ${errors5xx} of ${requests} requests since its start or HAProxy's last reload were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
+      return say`${nameAndTraffic(about)} and its checks pass, but ${errors5xx} of ${requests} requests since its start or that of the balancer's agent were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
     },
     headline: { present: ['answers with errors', 'answer with errors'], past: 'answered with errors' },
     cause: () => 'The health check passes, but other requests fail',

@@ -1,10 +1,10 @@
-import type { AccessRecord, Balancer } from '../../haproxy/index.ts'
-import { ACCESS_LOG } from '../../logs/index.ts'
-import type { Supervisor } from '../../supervisor/index.ts'
+import type { AccessRecord, Balancer } from '../haproxy/index.ts'
+import { ACCESS_LOG } from '../logs/index.ts'
+import type { Supervisor } from '../supervisor/index.ts'
 import { GRPC_FAULTS } from './failures.ts'
 
 /** Some requests of the log. Each stands for `weight` requests. */
-export interface Sample {
+export interface LogSample {
   readonly requests: readonly AccessRecord[]
   readonly weight: number
 }
@@ -14,9 +14,9 @@ export interface LoggedRequests {
   /** All that have ended before their answer was complete, or with a gRPC error in place of an answer. */
   readonly earlyEnds: readonly AccessRecord[]
   /** The requests with a complete answer and a status 5xx. */
-  readonly errors: Sample
+  readonly errors: LogSample
   /** Requests of any kind, for their times. */
-  readonly any: Sample
+  readonly any: LogSample
 }
 
 /** A line is in the log a moment after HAProxy has counted its request. */
@@ -60,7 +60,7 @@ export class AccessLogReader {
     if (lines.some(text => FAILED_CALL.test(text))) this.#readingsLeft = LATE_READINGS + 1
     const parse = (texts: readonly string[]) =>
       texts.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
-    const sampleOf = (texts: readonly string[], weight: number): Sample => ({
+    const sampleOf = (texts: readonly string[], weight: number): LogSample => ({
       requests: parse(texts.slice(-SAMPLE_LINES_MAX)),
       weight: weight * Math.max(1, texts.length / SAMPLE_LINES_MAX),
     })

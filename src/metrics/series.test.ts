@@ -1,21 +1,19 @@
 import { expect, test } from 'vitest'
 import { bucketOf, countUpTo, percentilesOf } from './histogram.ts'
-import { RecentTimes } from './recent-times.ts'
+import { Series } from './series.ts'
 
 /** @param answersAt the times of the answers in a second */
 function timesAfter(seconds: number, answersAt: (second: number) => number[]) {
-  const recent = new RecentTimes()
+  const series = new Series()
   for (let second = 1; second <= seconds; second++) {
     const answers = answersAt(second).map(ms => ({
-      pool: 'web',
-      address: undefined,
       ms,
       bucket: bucketOf(ms),
       weight: 1,
     }))
-    recent.add(answers, ({ pool }) => pool, second * 1_000)
+    series.addAnswers(second * 1_000, answers)
   }
-  const window = recent.windowOf('web', seconds * 1_000)
+  const window = series.recentTimes(seconds * 1_000)
   return (
     window && {
       ...percentilesOf(window.times),

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { AccessRecord } from '../../haproxy/index.ts'
+import type { AccessRecord } from '../haproxy/index.ts'
 import { failureOf } from './failures.ts'
 
 function failureFor(changes: Partial<AccessRecord>) {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { AccessRecord } from '../../haproxy/index.ts'
-import { ACCESS_LOG, type LogPage, type LogQuery } from '../../logs/index.ts'
+import type { AccessRecord } from '../haproxy/index.ts'
+import { ACCESS_LOG, type LogPage, type LogQuery } from '../logs/index.ts'
 import { AccessLogReader } from './access-log-reader.ts'
 
 const LINE_BYTES = 128

@@ -2,7 +2,7 @@
  * Answer times as counts in buckets. Histograms can be added, over time and over balancers. Medians cannot.
  * Bucket `n` ends at `2^(n/4)` ms, so its middle is at most 9 % away from each of its times.
  */
-import { INVALID, type JsonField } from '../../codec/index.ts'
+import { INVALID, type JsonField } from '../codec/index.ts'
 
 /** The number of answers by bucket. One line of a sampled log stands for several answers. */
 export type Histogram = Map<number, number>

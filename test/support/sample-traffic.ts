@@ -1,0 +1,22 @@
+import { NO_REQUESTS, type PoolSample, type Sample } from '../../src/metrics/index.ts'
+
+/** Returns one second with these pools. */
+export function sampleOf(
+  pools: Record<string, Partial<PoolSample>>,
+  more: Partial<Sample> = {},
+): Sample {
+  return {
+    atMs: 1_000,
+    wallMs: 1_000,
+    spanMs: 1_000,
+    pools: new Map(Object.entries(pools).map(([name, pool]) => [name, { ...NO_REQUESTS, ...pool }])),
+    servers: [],
+    serverSpanMs: 1_000,
+    isReloaded: false,
+    backups: [],
+    earlyEnds: [],
+    timed: [],
+    isSampled: false,
+    ...more,
+  }
+}
