@@ -5,6 +5,7 @@ export {
   formatAddress,
   ipFromBytes,
   ipToBytes,
+  isLoopback,
   isPrivate,
   parseHostPort,
 } from './address.ts'
@@ -67,7 +68,7 @@ export {
   portHolder,
   portHolders,
 } from './drivers/port-holder.ts'
-export { probe, PROBE_FAILURES, type ProbeTarget } from './drivers/probe.ts'
+export { probe, PROBE_FAILURES, type ProbeResult, type ProbeTarget } from './drivers/probe.ts'
 export { FileLock, lockFile, lockHolders, waitForLock } from './drivers/lock.ts'
 export {
   bootId,

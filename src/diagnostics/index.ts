@@ -9,7 +9,7 @@
  * - `report/`: on a balancer, judges the harm to users, and keeps the report for the dashboard.
  */
 export { askForVerdict } from './report/other-balancers.ts'
-export { recentFailureOf } from './why/local-facts.ts'
+export { recentFailureOf, replacementOf } from './why/local-facts.ts'
 export { OtherAgents } from './why/other-agents.ts'
 export { answerWhy } from './why/query.ts'
 export { scaleList } from './why/scale.ts'

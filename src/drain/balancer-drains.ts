@@ -1,7 +1,9 @@
 import {
+  type Address,
   type Clock,
   formatAddress,
   groupBy,
+  isLoopback,
   Listeners,
   type Log,
   messageOf,
@@ -16,6 +18,7 @@ import {
   type NamedServer,
   operatorOf,
   type Reason,
+  STICKY_SESSION_MS,
   type WantedServer,
 } from '../pool/index.ts'
 import type { Journal } from '../journal/index.ts'
@@ -64,7 +67,8 @@ const REFRESH_MS = 1_000
 /** Maximum pause between two requests for the records of the other balancers. */
 const SYNC_PAUSE_MS_MAX = 30_000
 
-type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'>
+type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
+  Pick<ServiceDrainAnswer, 'quietMs'>
 
 /**
  * Applies operators' drains on this balancer, saves them, and syncs them with other balancers.
@@ -115,8 +119,8 @@ export class BalancerDrains {
       peers.answer(LOOK_CALL, target => this.#answerOperator(target)),
       peers.answer(PUT_CALL, record => this.#answerOperator(record, record)),
       peers.answer(LIST_CALL, async from => pageOf(this.#records.all(), from)),
-      peers.answer(POOL_CALL, request => this.#poolAnswers.answer(request)),
-      peers.answer(SERVICE_CALL, request => this.#answerService(request)),
+      peers.answer(POOL_CALL, request => this.#poolAnswers.answer(this.#asInHaproxy(request))),
+      peers.answer(SERVICE_CALL, request => this.#answerService(this.#asInHaproxy(request))),
       serf.onChange(() => void this.#sync()),
     ]
     void this.#sync()
@@ -241,10 +245,20 @@ export class BalancerDrains {
     const servers = this.#poolServers().filter(matches)
     // `matches` ignores the state, because the service may already be draining.
     const poolBelowMinimum = this.#findPoolBelowMinimum(matches)
-    const use = await this.#serverUse([formatAddress(address)], servers, { phase, withAges: false })
+    const { quietMs = STICKY_SESSION_MS, ...use } = await this.#serverUse(
+      [formatAddress(address)],
+      servers,
+      { phase, withAges: false },
+    )
+    const isSticky = servers.some(({ pool }) => this.#balancer.isSticky(pool))
     // While new clients can come, 1 request counts as open, so that the service is not stopped.
     const sessions = use.getsNewClients ? Math.max(1, use.sessions) : use.sessions
-    return { sessions, hasStickyClients: use.hasStickyClients, poolBelowMinimum }
+    return {
+      sessions,
+      hasStickyClients: use.hasStickyClients,
+      poolBelowMinimum,
+      quietMs: isSticky ? Math.min(quietMs, STICKY_SESSION_MS) : undefined,
+    }
   }
 
   /** Sums up how HAProxy uses these addresses and their servers. */
@@ -271,11 +285,22 @@ export class BalancerDrains {
     return {
       sessions: usages.reduce((sum, usage) => sum + usage.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : ages.reduce((a, b) => Math.max(a, b)),
+      quietMs: usages[0]?.quietMs, // a service asks about one address
       getsNewClients:
         usages.some(usage => (allowsStickyClients ? usage.isOpen : usage.isReachable)) ||
         servers.some(({ state }) => !allowedStates.includes(state)),
       hasStickyClients: allowsStickyClients && servers.some(servesStickyClients),
     }
+  }
+
+  /** Services name themselves by the address of their host. But HAProxy may reach those of this host on loopback. */
+  #asInHaproxy<T extends Address>(request: T): T {
+    const { name, ip } = this.#deps.serf.local()
+    if (request.ip !== ip) return request
+    const own = this.#poolServers().find(
+      server => isLoopback(server.ip) && server.port === request.port && memberOf(server) === name,
+    )
+    return { ...request, ip: own?.ip ?? ip }
   }
 
   #poolServers(): PoolServer[] {

@@ -11,7 +11,8 @@ import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   type Drainer,
-  PATIENT_DRAIN_MS,
+  isBroken,
+  patientStopOf,
   type ServiceStatus,
   stopDelayOf,
   type Supervisor,
@@ -27,12 +28,12 @@ import {
   SERVICE_CALL,
   type ServiceDrainRequest,
 } from './queries.ts'
-import { type ServiceUse, waitUntilUnused } from './service-drain.ts'
+import { type ServiceUse, waitUntilUnused, withStickySessions } from './service-drain.ts'
 import { waitForTraefik } from './traefik.ts'
 
 /** Maximum wait for the last requests, after the service is out of traffic. */
 const OUT_MS = 5_000
-/** The same for a pool's last server whose open requests will not end soon. */
+/** The same for a hung server, or a pool's last server, whose open requests will not end soon. */
 const LAST_OUT_MS = 500
 /** After the stop signal, the last server has this time to end its open requests itself. */
 const CLOSE_AFTER_MS = 1_000
@@ -135,16 +136,17 @@ export class LeavingServices implements Drainer {
    */
   async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
     const { tags, serf, log, clock } = this.#deps
-    const { name, instance, endpoint, spec } = service
+    const { name, instance, endpoint, spec, replaceCause } = service
     if (endpoint === undefined || instance === undefined) return
     const address = { ip: instance.ip ?? serf.local().ip, port: endpoint.port }
     const place = { ...address, pool: endpoint.pool }
     const course: DrainCourse = { unfinished: 0, failedBefore: new Map() }
     this.courses.set(name, course)
-    const untilMs = clock.nowMs() + spec.stop.drain
+    const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
     let leavingTraefik: Promise<void> | undefined
     try {
-      const wasInTraffic = !tags.isDraining(service)
+      // A last server takes requests again while long ones are open, but a broken one must not.
+      const wasInTraffic = !tags.isDraining(service) && !isBroken(replaceCause)
       tags.drain(name, instance.id)
       const last = wasInTraffic
         ? await this.#drainIfLast(service, place, untilMs, course, signal)
@@ -157,11 +159,11 @@ export class LeavingServices implements Drainer {
       // New requests wait while the last server drains, so that is always urgent.
       if (service.patience !== undefined && last === undefined)
         await this.#waitPatiently(service, request, drainMs, service.patience, signal)
-      else await this.#waitUntilUnused(service, request, drainMs, signal)
+      else await this.#waitUntilUnused({ ...service, isUnasked: false }, request, drainMs, signal)
       tags.withdraw(name, instance.id)
       leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
       if (signal.aborted || balancersIn(serf).length === 0) return
-      const outMs = isCut ? LAST_OUT_MS : OUT_MS
+      const outMs = isCut || isBroken(replaceCause) ? LAST_OUT_MS : OUT_MS
       const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
       course.unfinished = open ?? last?.open ?? 0
       // If gossip has ended meanwhile, the instance is killed after `stop.timeout`.
@@ -296,7 +298,7 @@ export class LeavingServices implements Drainer {
       if (patience.aborted) over.abort()
       else patience.addEventListener('abort', () => over.abort(), { once: true })
     })
-    const waitMs = Math.max(drainMs, PATIENT_DRAIN_MS)
+    const waitMs = patientStopOf(service.spec, service.isUnasked === true).drain
     await this.#waitUntilUnused(
       service,
       request,
@@ -307,7 +309,7 @@ export class LeavingServices implements Drainer {
 
   /** @returns the number of requests that are still open. Undefined if only silent balancers may have some */
   async #waitUntilUnused(
-    { name, spec }: ServiceStatus,
+    { name, spec, isUnasked, patience }: ServiceStatus,
     request: ServiceDrainRequest,
     waitMs: number,
     signal: AbortSignal,
@@ -321,7 +323,9 @@ export class LeavingServices implements Drainer {
     const untilMs = clock.nowMs() + waitMs
     const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs // `out` follows `drain`
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
-    const use = await waitUntilUnused(queryBalancers, phase, clock, signal, {
+    const keepsSessions = () => phase === 'drain' && isUnasked === true && patience?.aborted === false
+    const query = withStickySessions(queryBalancers, clock, keepsSessions)
+    const use = await waitUntilUnused(query, phase, clock, signal, {
       untilMs,
       ifSilent: spec.stop.silent,
       afterQuery: progress => {

@@ -4,7 +4,13 @@ import type { TemporaryStorage } from '../base/index.ts'
 import type { NotableVisitors, HaproxyProblem } from '../haproxy/index.ts'
 import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
-import type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from '../supervisor/index.ts'
+import type {
+  CheckLimit,
+  ReadyAdvice,
+  ReleaseEnd,
+  ReplaceCause,
+  ServiceReason,
+} from '../supervisor/index.ts'
 import type { Cause } from '../placement/index.ts'
 import type { AddressProblem, HookFailure, Move, MoveRefusal } from '../vip/index.ts'
 
@@ -60,6 +66,8 @@ export type CodedMessage =
     }
   /** A replica is ready on its host, but balancers do not use it. */
   | { readonly code: 'replica-unreachable' }
+  /** The service is ready, and its previous instance was not well. */
+  | { readonly code: 'service-replaced'; readonly agoMs: number; readonly cause: ReplaceCause }
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
 
@@ -105,6 +113,9 @@ export type Rollout =
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
   /** An operator has drained the server before. */
+  | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
+  /** The first new replica of a deploy was stopped before it was proved. */
+  | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
   | { readonly code: 'rollout-drained'; readonly member: string }
   /** The pool is undefined if nothing sends requests to the service. */
   | {
@@ -114,6 +125,7 @@ export type Rollout =
       readonly failed?: number | undefined
       /** The old instance's requests that were still open at its stop signal. */
       readonly unfinished?: number | undefined
+      readonly hasFixedPort?: boolean
       readonly also?: CheckLimit | undefined
     }
   | {
@@ -184,6 +196,8 @@ export type ContainerReason =
   | {
       readonly code: 'container-unchecked' | 'container-unhealthy' | 'container-check-broken'
       readonly output?: string | undefined
+      /** True if the container's port has answered Muster's own probe. */
+      readonly isAnswering?: boolean | undefined
     }
   | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
   /** Its labels name `port`, which is the host's side of `innerPort`. */
@@ -310,10 +324,10 @@ export type Warning =
   | { readonly code: 'no-ring-key'; readonly address: string }
   /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
+  /** In the last day, a stop of the service has ended with SIGKILL. */
+  | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
   /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
   | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
-  /** `muster restart --everywhere` found that the service's version answers with errors. */
-  | { readonly code: 'service-rejected'; readonly service: string }
   /** `place` is a list of a registry. If several services share it, `service` has all their names. */
   | {
       readonly code: 'register-fails'
@@ -368,15 +382,8 @@ export type Warning =
       readonly first: string | undefined
       readonly services: readonly string[]
     }
-  /** With `min: 0`, requests cannot wait long enough for a start. `startMs` is undefined if they cannot wait at all. */
-  | {
-      readonly code: 'hold-too-short'
-      readonly pool: string
-      readonly holdMs: number
-      readonly startMs: number | undefined
-    }
-  /** Replicas have had more requests than workers, and have failed their health checks meanwhile. */
-  | { readonly code: 'checks-overloaded'; readonly pool: string; readonly concurrency: number }
+  /** A pool has `min: 0`, but its requests cannot wait for a start. */
+  | { readonly code: 'cannot-hold'; readonly pool: string }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */
   | { readonly code: 'no-requests'; readonly rate: number }
   /** This balancer reaches nobody. Without `isLinkDown`, no server and no other balancer answers. */

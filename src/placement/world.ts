@@ -9,18 +9,9 @@ export const DOWN_AFTER_MS = 600_000
 
 /**
  * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
- * and already carries twice its usual load. `rejected`: a deploy has taken this host's replicas out of traffic.
- * `bad-version`: that has happened on another host, and a new replica could have the same version.
+ * and already carries twice its usual load.
  */
-export const OBSTACLES = [
-  'full',
-  'no-memory',
-  'no-image',
-  'starts-fail',
-  'hosts-missing',
-  'rejected',
-  'bad-version',
-] as const
+export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail', 'hosts-missing'] as const
 export type Obstacle = (typeof OBSTACLES)[number]
 
 /** A host's announcement about one of its services. `cluster/tags/scale.ts` writes it into a tag. */
@@ -56,6 +47,8 @@ export interface Share {
   readonly stopping: number
   /** The memory of one replica in MiB, for hosts that have never run one. 0: not known. The scheduler sets it. */
   readonly megabytes: number
+  /** The requests that a replica works on at once, for balancers. 0: no limit. The scheduler sets it. */
+  readonly concurrency: number
   /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
   readonly isSettling: boolean
   /** The host has often been away lately, or its starts have failed. It is last in line. */
@@ -83,6 +76,7 @@ export function emptyShare(fields: Partial<Share> = {}): Share {
     took: 0,
     stopping: 0,
     megabytes: 0,
+    concurrency: 0,
     isSettling: false,
     isUnstable: false,
     vetoesMove: false,

@@ -24,7 +24,7 @@ interface ScalingDeps {
   readonly peers: PeerQueries
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly overrides: Pick<Overrides, 'get'>
-  readonly balancer: Pick<Balancer, 'onWait' | 'status'>
+  readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
   /** Returns the balancer's pools in force. */
   readonly pools: () => Readonly<Record<string, ScaledSettings>>
   readonly onSettings: (listener: () => void) => () => void
@@ -173,6 +173,8 @@ export class Scaling {
   }
 
   #announce(): void {
+    const starting = [...this.#scalers].filter(([, scaler]) => scaler.isStarting())
+    this.#deps.balancer.setStartingPools(starting.map(([pool]) => pool))
     const demands = this.demands()
     const json = JSON.stringify(
       demands.map(({ pool, service, min, max, wanted, reason, troubles }) => [
@@ -195,7 +197,7 @@ export class Scaling {
   }
 }
 
-/** Counts the servers that run. In an overload, health checks wait behind the requests, and fail. */
+/** Counts the servers that run. In an overload, a server's backlog of connections can overflow, so that its checks fail. */
 function runningIn(servers: readonly ServerStatus[]): number {
   const isOverloaded = ({ liveness, reason }: ServerStatus) =>
     liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'held-out')

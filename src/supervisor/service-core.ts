@@ -30,6 +30,8 @@ interface StopOptions {
   readonly timeoutMs?: number | undefined
   /** Default: the settings that the service was started with. */
   readonly settings?: ServiceSpec['stop']
+  /** True if a kill would not show that `stop.timeout` is too short. Default false. */
+  readonly mayHang?: boolean
 }
 
 /** The first pause between probes. Each pause is a quarter longer than the previous one. */
@@ -66,6 +68,9 @@ export class ServiceCore {
   #stopSignal: NodeJS.Signals = 'SIGTERM'
   #stopTo: 'main' | 'all' = 'main'
   #stopTimeoutMs = 0
+  #mayHang = false
+  /** Set when the time for a stop is over. A kill that an operator has forced does not count. */
+  #overdue: ServiceReason | undefined
   #probePauseMs = PROBE_PAUSE_MS_MIN
   #probeAtMs: number | undefined
   /** Time of the first probe that had the current problem. */
@@ -167,7 +172,7 @@ export class ServiceCore {
     this.#isRunning = false
     this.#isDraining = false
     this.#missedReadyDeadline = false
-    if (wasAskedToStop) return this.#enter('stopped', reason)
+    if (wasAskedToStop) return this.#enter('stopped', this.#overdue ?? reason)
     if (isFinal(this.#spec.restart, cause) || this.#mayBeDone(cause)) return this.ended(cause, output)
     const delayMs = this.#policy.restartDelayMs(nowMs - this.#startedAtMs)
     this.#failure = describeFailure(cause, output)
@@ -192,7 +197,12 @@ export class ServiceCore {
   /** A second call without `drain` ends the drain, and can shorten the timeout. */
   stop(
     nowMs: number,
-    { drain = false, settings = this.#spec.stop, timeoutMs = settings.timeout }: StopOptions = {},
+    {
+      drain = false,
+      settings = this.#spec.stop,
+      timeoutMs = settings.timeout,
+      mayHang = false,
+    }: StopOptions = {},
     reason: ServiceReason = { code: 'asked-to-stop' },
   ): ServiceEffect[] {
     this.#missedReadyDeadline = false
@@ -203,6 +213,7 @@ export class ServiceCore {
     this.#stopSignal = settings.signal
     this.#stopTo = settings.to ?? 'main'
     this.#stopTimeoutMs = timeoutMs
+    this.#mayHang = mayHang
     const report = this.#enter('stopping', reason)
     if (!this.#isRunning) return report // the start is not complete; `spawned` will send the signal
     if (!drain) return [...report, ...this.#signal(nowMs)]
@@ -215,12 +226,16 @@ export class ServiceCore {
     return [{ kind: 'drain' }, ...report]
   }
 
-  #shortenStop(nowMs: number, timeoutMs: number): ServiceEffect[] {
+  /** Gives a service that is stopping at most `timeoutMs` from now on, or from the end of its drain. */
+  limitStop(nowMs: number, timeoutMs: number): void {
     this.#stopTimeoutMs = Math.min(this.#stopTimeoutMs, timeoutMs)
-    if (this.#isDraining) return this.#signal(nowMs)
-    if (this.#killAtMs === undefined) return [] // not started yet, or already killed
-    this.#killAtMs = Math.min(this.#killAtMs, nowMs + timeoutMs)
-    return []
+    if (this.#killAtMs === undefined) return // not started yet, or already killed
+    this.#killAtMs = Math.min(this.#killAtMs, (this.#signalAtMs ?? nowMs) + timeoutMs)
+  }
+
+  #shortenStop(nowMs: number, timeoutMs: number): ServiceEffect[] {
+    this.limitStop(nowMs, timeoutMs)
+    return this.drained(nowMs)
   }
 
   /** The drain has ended, successfully or not. */
@@ -233,6 +248,8 @@ export class ServiceCore {
     if (isDue(this.#signalAtMs, nowMs)) return this.#signal(nowMs)
     if (isDue(this.#killAtMs, nowMs)) {
       this.#killAtMs = undefined
+      if (this.#stopTimeoutMs > 0 && !this.#mayHang)
+        this.#overdue = { code: 'stop-timeout', timeoutMs: this.#stopTimeoutMs }
       return [{ kind: 'signal', signal: 'SIGKILL', to: 'all' }]
     }
     if (isDue(this.#restartAtMs, nowMs)) {
@@ -307,6 +324,7 @@ export class ServiceCore {
   #enter(state: ServiceState, reason: ServiceReason | undefined): ServiceEffect[] {
     this.#state = state
     this.#reason = reason
+    this.#overdue = undefined
     this.#probeAtMs = undefined
     this.#readyByMs = undefined
     this.#signalAtMs = undefined

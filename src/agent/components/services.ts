@@ -8,6 +8,7 @@ import type { SharedAddresses } from '../../vip/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { HostMeter } from '../services/host-meter.ts'
+import { KilledStops } from '../services/killed-stops.ts'
 import { logsOf } from '../services/logs.ts'
 import { HostServices, replaceOutdated } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
@@ -31,27 +32,29 @@ export function manageServices(
 ): HostServices {
   const { config, clock, supervisor, components } = node
   const services = new HostServices({ ...node, scheduler, overrides })
+  const killedStops = new KilledStops(node)
+  node.scope.defer(killedStops.follow())
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
-      'POST /v1/restart': ({ service, user, deploy }) => {
-        services.restart(service, user, deploy)
-        return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
+      'POST /v1/restart': ({ service, ...request }) => {
+        services.restart(service, request)
+        return {
+          restart: 'begun',
+          ...(services.stopsFirst(service) && { stopsFirst: true }),
+          ...(request.part === 'canary' && services.hasReplicas(service) && { hasRest: true }),
+        }
       },
       'POST /v1/deploy-step': ({ service, deploy, step }) => {
         if (step === 'begun') scheduler.setDeploying(service, true)
         else scheduler.finishedDeploy(service, deploy)
         return { step: 'noted' }
       },
-      'POST /v1/reject': async ({ service, user }) => {
-        await services.reject(service, user)
-        return { drain: 'begun' }
-      },
       'GET /v1/rollout': ({ service }) => services.rollout(service),
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
     },
-    warnings: () => services.warnings(),
+    warnings: () => [...services.warnings(), ...killedStops.warnings()],
   })
   return services
 }

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { NotFoundError, type PlanReport, type RolloutReport } from '../../api/index.ts'
+import { NotFoundError, type PlanReport, type RequestOf, type RolloutReport } from '../../api/index.ts'
 import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
@@ -14,7 +14,7 @@ import {
   type Supervisor,
 } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { assertMayReject, LeavingServices } from '../../drain/index.ts'
+import { LeavingServices } from '../../drain/index.ts'
 import {
   assertTagsFit,
   balancersIn,
@@ -25,15 +25,10 @@ import {
 } from '../../cluster/index.ts'
 import type { KeptLines } from '../../logs/index.ts'
 import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
-import {
-  envFileChanges,
-  rolloutOf,
-  ScaledRestarts,
-  trafficOfAll,
-  withCurrentEnvFiles,
-} from '../../deploy/index.ts'
+import { envFileChanges, rolloutOf, ScaledRestarts, withCurrentEnvFiles } from '../../deploy/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
 import type { Overrides } from '../../scaling/index.ts'
+import { Trial } from './trial.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {
@@ -118,6 +113,8 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly scheduler: Scheduler
 }
 
+type RestartRequest = Omit<RequestOf<'POST /v1/restart'>, 'service'>
+
 /** The maximum time that a service waits for its turn to stop. It is less than systemd's limit. */
 const TURN_MS = 60_000
 /** A deploy repeats its request if the answer was lost. That must not restart the service again. */
@@ -142,8 +139,12 @@ export class HostServices {
     },
   }
   /** The last restart of each service that a deploy has asked for. */
-  readonly #lastDeploys = new Map<string, { readonly deploy: number; readonly atMs: number }>()
+  readonly #lastDeploys = new Map<string, { readonly request: RestartRequest; readonly atMs: number }>()
+  /** By service: the one replica that has the new version of a deploy, until the others follow. */
+  readonly #canaries = new Map<string, string>()
   readonly #scaledRestarts: ScaledRestarts
+  /** Of the last change that has replaced working services. */
+  #trial: Trial | undefined
   /** Defined as soon as the agent begins to stop. */
   #drainsEndAtMs: number | undefined
 
@@ -154,13 +155,8 @@ export class HostServices {
   }
 
   warnings(): Warning[] {
-    const { supervisor, tags } = this.#deps
-    const rejected = supervisor
-      .services()
-      .filter(service => service.state === 'ready' && tags.isDraining(service))
-      .map(({ name }) => ({ code: 'service-rejected', service: name }) as const)
-    const warnings = [...this.#leavingServices.warnings.values(), ...rejected]
-    const blocked = supervisor.blockedChange()
+    const warnings = [...this.#leavingServices.warnings.values()]
+    const blocked = this.#deps.supervisor.blockedChange()
     if (blocked === undefined) return warnings
     const unready = blocked.failed.map(({ name, failure }) => ({
       name,
@@ -217,19 +213,56 @@ export class HostServices {
   /**
    * Applies a new configuration. The services change in the background, in the order that
    * `supervisor/steps.ts` describes.
+   * @param undo is called if a new instance fails, unless the change replaces or removes no working service
    * @throws StateDirError, TagsTooLargeError. Then nothing has changed
    */
-  change(next: readonly ServiceSpec[], ownTags: Readonly<Record<string, string>>): void {
+  change(
+    next: readonly ServiceSpec[],
+    ownTags: Readonly<Record<string, string>>,
+    undo?: (reason: string) => Promise<void>,
+  ): void {
     this.assertApplicable(next, ownTags)
+    if (undo !== undefined) this.#beginTrial(next, undo)
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.preview('configuration', next)
-    for (const { name } of changes) this.#deps.supervisor.hurry(name) // they have the old version
+    for (const { name } of changes) {
+      this.#deps.supervisor.hurry(name) // they have the old version
+      this.#canaries.delete(name)
+    }
     this.#scaledRestarts.configure(
       next,
       changes.map(({ name }) => name),
     )
     this.#setServices(next)
+  }
+
+  /** True while the last change can still be undone. */
+  get isOnTrial(): boolean {
+    return this.#trial?.isRunning === true
+  }
+
+  /** The settings in force. A restart may have read an `env_file` since the last change. */
+  get wanted(): readonly ServiceSpec[] {
+    return this.#deps.supervisor.wanted('configuration')
+  }
+
+  #beginTrial(next: readonly ServiceSpec[], undo: (reason: string) => Promise<void>): void {
+    const { supervisor, clock } = this.#deps
+    const changed = supervisor.preview('configuration', next).map(({ name }) => name)
+    const instancesOf = (names: readonly string[]) =>
+      supervisor
+        .services()
+        .filter(({ name, spec }) => names.includes(name) || names.includes(spec.replicaOf ?? name))
+    const hasWorked = this.isOnTrial || instancesOf(changed).some(({ state }) => state === 'ready')
+    const unproven = [...changed, ...(this.#trial?.isRunning ? this.#trial.services : [])]
+    const names = next.map(({ name }) => name).filter(name => unproven.includes(name))
+    this.#trial?.end()
+    const rollout = (service: string) => this.#rolloutNow(service)
+    const hasOutdated = () => instancesOf(names).some(({ difference }) => difference === 'changed')
+    this.#trial = hasWorked
+      ? new Trial(names, { clock, rolloutOf: rollout, hasOutdated, undo })
+      : undefined
   }
 
   /** The next rollout must not report the requests that have failed since an earlier one. */
@@ -258,50 +291,67 @@ export class HostServices {
   /**
    * Reads the service's `env_file` again, and begins to replace the running instance. A second call while
    * the service waits for its turn replaces it at once. With `scale`, it also admits an outdated host again.
-   * @param deploy the number of the deploy that asks. @throws NotFoundError, RefusedError
+   * @throws NotFoundError, RefusedError
    */
-  restart(service: string, user = 'operator', deploy?: number): void {
+  restart(service: string, request: RestartRequest = {}): void {
+    const { user = 'operator', deploy, part } = request
     const names = this.#namesOf(service)
     const { supervisor, journal, clock } = this.#deps
     const last = this.#lastDeploys.get(service)
-    if (deploy !== undefined && last?.deploy === deploy && clock.nowMs() < last.atMs + REPEAT_MS) return
-    const wanted = supervisor.wanted('configuration')
-    const isChosen = ({ name }: ServiceSpec) => name === service || names.includes(name)
-    const first = wanted.find(isChosen)
-    if (first?.env_file !== undefined) {
-      const { envFiles = [] } = withCurrentEnvFiles(first)
-      this.#setServices(wanted.map(spec => (isChosen(spec) ? { ...spec, envFiles } : spec)))
+    const isRepeated = last?.request.deploy === deploy && last?.request.part === part
+    if (last !== undefined && isRepeated && clock.nowMs() < last.atMs + REPEAT_MS) return
+    if (part !== 'rest') {
+      this.#readEnvFiles(service)
+      journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
+      this.#forgetDrains()
     }
-    journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
-    this.#forgetDrains()
-    for (const name of names) supervisor.restart(name) // they are replaced one after the other
+    if (part === 'canary') this.#restartCanary(service)
+    else {
+      const proved = part === 'rest' ? this.#canaries.get(service) : undefined
+      this.#canaries.delete(service)
+      for (const name of names) if (name !== proved) supervisor.restart(name) // one after the other
+    }
+    if (!this.isOnTrial) this.#trial = undefined // its failure is not that of this restart
     const template = this.#templateOf(service)
-    if (template !== undefined) this.#scaledRestarts.restart(template, deploy)
-    if (deploy !== undefined) this.#lastDeploys.set(service, { deploy, atMs: clock.nowMs() })
+    if (template !== undefined) this.#scaledRestarts.restart(template, request)
+    if (deploy !== undefined) this.#lastDeploys.set(service, { request, atMs: clock.nowMs() })
+  }
+
+  /** A new variable replaces no instance by itself, because a deploy begins with only one. */
+  #readEnvFiles(service: string): void {
+    const { supervisor } = this.#deps
+    const instances = this.#instancesOf(service)
+    const wanted = supervisor.wanted('configuration')
+    const isChosen = ({ name }: ServiceSpec) =>
+      name === service || instances.some(instance => instance.name === name)
+    const first = wanted.find(isChosen)
+    if (first?.env_file === undefined) return
+    const { envFiles = [] } = withCurrentEnvFiles(first)
+    this.#setServices(wanted.map(spec => (isChosen(spec) ? { ...spec, envFiles } : spec)))
+    const changing = instances.filter(({ difference }) => difference !== undefined)
+    for (const { name } of instances)
+      if (!changing.some(instance => instance.name === name)) supervisor.deferChange(name)
+  }
+
+  /** Takes the canary of a failed deploy again, so that a second bad version costs no second replica. */
+  #restartCanary(service: string): void {
+    const staying = this.#instancesOf(service).filter(({ isSurplus }) => isSurplus !== true)
+    const names = staying.map(({ name }) => name).sort()
+    const canary = names.find(name => name === this.#canaries.get(service)) ?? names[0]
+    if (canary === undefined) return void this.#canaries.delete(service)
+    this.#canaries.set(service, canary)
+    this.#deps.supervisor.restart(canary)
+  }
+
+  /** True if the service can have other replicas on this host than a canary. */
+  hasReplicas(service: string): boolean {
+    return this.#templateOf(service) !== undefined || this.#namesOf(service).length > 1
   }
 
   /** True if a restart leaves the ring with one replica less for a moment. */
   stopsFirst(service: string): boolean {
     const template = this.#templateOf(service)
     return template !== undefined && !startsFirst(template) && this.#instancesOf(service).length > 0
-  }
-
-  /**
-   * Drains the running instances of a service until they are replaced, because their version answers
-   * with errors. @throws NotFoundError, RefusedError if a pool would have too few servers
-   */
-  async reject(service: string, user = 'operator'): Promise<void> {
-    const { tags, journal } = this.#deps
-    const instances = this.#instancesOf(service)
-    const record = { kind: 'command', actor: user, command: `reject ${service}` } as const
-    await assertMayReject(this.#deps, instances).catch((failure: unknown) => {
-      const refusal = messageOf(failure)
-      journal.append({ ...record, outcome: `refused: ${refusal}`, refusal })
-      throw failure
-    })
-    for (const { name, instance } of instances)
-      if (instance !== undefined) tags.drain(name, instance.id)
-    journal.append({ ...record, outcome: 'begun' })
   }
 
   /** Restarts all configured services, one by one. If the agent ends now, the next one does it. */
@@ -311,12 +361,26 @@ export class HostServices {
     for (const { name } of configured) supervisor.restart(name)
   }
 
-  /** Tells how far the last change of a service is. @throws NotFoundError */
-  async rollout(service: string): Promise<RolloutReport> {
-    const { serf, peers, clock } = this.#deps
+  /** Tells how far the last change of a service is. During a canary, tells only about that. @throws NotFoundError */
+  rollout(service: string): Promise<RolloutReport> {
+    return this.#trial?.services.includes(service)
+      ? this.#trial.rollout(service)
+      : this.#rolloutNow(service)
+  }
+
+  async #rolloutNow(service: string): Promise<RolloutReport> {
+    const { serf, peers, clock, scheduler } = this.#deps
+    const canary = this.#canaries.get(service)
+    if (canary !== undefined && !this.#namesOf(service).includes(canary)) {
+      const problem = scheduler.problems().find(other => other.service === service)?.detail
+      const why = { code: 'rollout-canary-gone', problem } as const
+      return { service, state: 'failed', sentence: toSentence(why), why, output: [] }
+    }
     const ofHost = this.#templateOf(service) && this.#scaledRestarts.rollout(service)
     if (ofHost !== undefined) return ofHost
-    const all = this.#instancesOf(service).filter(({ patience }) => patience?.aborted !== false)
+    const all = this.#instancesOf(service).filter(
+      ({ name, patience }) => patience?.aborted !== false && name === (canary ?? name),
+    )
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)
       const warning = this.#leavingServices.warnings.get(name)
@@ -337,12 +401,9 @@ export class HostServices {
     )
     const reports: [RolloutReport, ...RolloutReport[]] = [await reportOf(first)]
     for (const name of others) if (reports.every(isDone)) reports.push(await reportOf(name))
-    const traffic = reports.every(isDone)
-      ? trafficOfAll(reports.flatMap(report => report.traffic ?? []))
-      : undefined
     const shown =
       reports.find(report => !isDone(report)) ?? reports.find(report => report.traffic) ?? reports[0]
-    return { ...shown, service, traffic }
+    return { ...shown, service }
   }
 
   #templateOf(service: string): ServiceSpec | undefined {
@@ -395,6 +456,7 @@ export class HostServices {
     readonly drainMsMax?: number | undefined
     readonly sinceMs?: number
   }): Promise<void> {
+    this.#trial?.end()
     this.#drainsEndAtMs = sinceMs + drainMsMax
     const turnMs = Math.max(0, Math.ceil(sinceMs + turnMsOf(drainMsMax) - this.#deps.clock.nowMs()))
     const draining = drain ? { drainer: this.#drainer, turnMs } : {}

@@ -16,6 +16,7 @@ export const ServiceReport = z.object({
   why: Why.optional().describe('`reason` as a code.'),
   pool: text.optional(),
   port: integer.optional(),
+  hasAutoPort: boolean.optional().describe('True if each instance gets a port of its own.'),
   hasRelease: boolean.optional().describe('True if the service has a command `release`.'),
 })
 export type ServiceReport = Infer<typeof ServiceReport>
@@ -54,7 +55,7 @@ export const PoolReport = z.object({
     .describe('True for a default pool that has never had a server. It answers 404.'),
   retries: integer
     .optional()
-    .describe("Number of retries since HAProxy's last start or reload. Updated every 5 s."),
+    .describe("Number of retries since the agent's start or HAProxy's last reload."),
   waiting: integer.optional().describe('Number of requests that wait for a server.'),
   servers: z.array(ServerReport),
   staticServers: z

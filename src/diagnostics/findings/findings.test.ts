@@ -198,6 +198,15 @@ const SITUATIONS: readonly Situation[] = [
     ['10.0.0.7:3000', '3 checks'],
   ],
   [
+    'refused-connection',
+    'wrong',
+    service(
+      { probe: probe({}) },
+      down({ check: undefined, probe: probe({ problem: 'refused', failure: 'refused' }) }),
+    ),
+    ['only on its own host', '0.0.0.0'],
+  ],
+  [
     'unreachable',
     'wrong',
     check({ status: 'L4CON', words: 'No route to host' }),
@@ -313,6 +322,12 @@ const SITUATIONS: readonly Situation[] = [
     ['service app', '2 s ago', '1 restart'],
   ],
   [
+    'replaced',
+    'ok',
+    service({ replacement: 'was replaced 2 s ago, because it hung' }, {}),
+    ['app on', 'because it hung'],
+  ],
+  [
     'crash-loop',
     'wrong',
     service({ restarts: 7, stateAgeMs: 9 * 60_000, failure: 'exit status 1: "Error: x"' }, {}),
@@ -334,16 +349,6 @@ const SITUATIONS: readonly Situation[] = [
       cluster: { ...CLUSTER, warnings: [{ code: 'stop-waits', service: 'app', silent: ['lb-1'] }] },
     },
     ['app', 'lb-1'],
-  ],
-  [
-    'warning',
-    'wrong',
-    {
-      ...service({}, server({ state: 'drain', reason: 'its own agent drains it' })),
-      node: 'web-2',
-      cluster: { ...CLUSTER, warnings: [{ code: 'service-rejected', service: 'app' }] },
-    },
-    ['app', 'errors'],
   ],
   // membership
   ['left', 'wished', { ...member({ status: 'left' }), servers: [] }, ['not in pool web', '9 s ago']],
@@ -711,13 +716,6 @@ test('doctor has one line for a crashing service and its server; muster why has 
 test('for doctor, a member that left on purpose is no problem', () => {
   const gone = { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] }
   expect(codesOf(findingsOf(withFacts({ ...gone, searchTerm: undefined })))).toEqual(['well ok'])
-})
-
-test('doctor has one line for a service whose version was rejected', () => {
-  const warnings = [{ code: 'service-rejected', service: 'app' }] as const
-  const own = { node: 'web-2', searchTerm: undefined, cluster: { ...CLUSTER, warnings } }
-  const facts = withFacts({ ...service({}, server({ state: 'drain' })), ...own })
-  expect(codesOf(findingsOf(facts))).toEqual(['warning wrong', 'leaving wished'])
 })
 
 test('a node that has another key than the ring is not said to get no answer', () => {

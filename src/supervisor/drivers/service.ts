@@ -4,6 +4,7 @@ import {
   listeningPorts,
   messageOf,
   portHolder,
+  type ProbeTarget,
   sleep,
   type Timer,
 } from '../../base/index.ts'
@@ -11,7 +12,9 @@ import { isFinal, mayEnd } from '../ends.ts'
 import { LaunchError } from '../errors.ts'
 import { type Failure, linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
+import { patientStopOf, type Urgency } from '../patience.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
+import { isBroken, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import {
@@ -42,14 +45,20 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
-  /** Set for a surplus replica whose stop is not urgent. Until the abort, its drain may take `PATIENT_DRAIN_MS`. */
+  /** Set for a surplus replica whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
   readonly patience?: AbortSignal | undefined
+  /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
+  readonly isUnasked?: boolean
   /** True if an earlier agent started this instance. */
   readonly adopted: boolean
   /** True if this instance has been ready, perhaps under an earlier agent. */
   readonly wasReady?: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
   readonly difference: Difference | undefined
+  /** Set while this instance is replaced because it is not well. */
+  readonly replaceCause?: ReplaceCause | undefined
+  /** Why the previous instance was replaced, if it was not well. */
+  readonly replaced?: ReplaceCause | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
   /** Undefined if the service is not announced to balancers. */
@@ -82,8 +91,6 @@ interface ServiceDeps extends Deps {
   readonly onOutput: (line: string) => void
 }
 
-/** The longest drain of a replica whose stop is not urgent. A silent WebSocket lasts as long. */
-export const PATIENT_DRAIN_MS = 3_600_000
 /** If `finish` ends with this status, the service is not restarted. The number is S6's. */
 const GIVE_UP_STATUS = 125
 const PORT_WAIT_MS = 1_000
@@ -103,6 +110,9 @@ export class Service implements ManagedService {
   spec: ServiceSpec
   hasNewConfig: boolean
   mustRestart = false
+  replaceCause: ReplaceCause | undefined
+  replaced: ReplaceCause | undefined
+  deferredSpec: ServiceSpec | undefined
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false
@@ -124,6 +134,9 @@ export class Service implements ManagedService {
   /** Defined while the service waits for its turn to stop. An abort ends the wait. */
   #turn: AbortController | undefined
   #patience: AbortController | undefined
+  #isUnasked = false
+  /** True for a replica that stops because it hangs, or keeps failing. */
+  #hasFailed = false
   #probeAbort = new AbortController()
   #listening:
     | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
@@ -178,9 +191,12 @@ export class Service implements ManagedService {
       failures,
       isSurplus,
       patience: this.#patience?.signal,
+      isUnasked: this.#isUnasked,
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
       difference: this.#difference,
+      replaceCause: this.replaceCause,
+      replaced: this.replaced,
       spec,
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
@@ -209,26 +225,55 @@ export class Service implements ManagedService {
     this.#turn?.abort()
     this.hurry()
     this.mustRestart = true
-    this.#runtime.saveRecord(this)
+    this.#saveRecord()
+    this.#deps.onChange(this.status)
+  }
+
+  /** The readiness probe of the running instance. Undefined without one. */
+  get readinessTarget(): ProbeTarget | undefined {
+    const target = readinessOf(this.spec)
+    if (target === undefined || this.#instance === undefined) return undefined
+    const { containerIp, ip = target.ip } = this.#instance
+    const isOwnPort = containerIp !== undefined && target.port === this.spec.port
+    const port = (isOwnPort ? this.spec.containerPort : undefined) ?? target.port
+    return { ...target, ip: containerIp ?? ip, port }
+  }
+
+  /** Makes the supervisor replace the instance, because it is not well. */
+  replace(cause: ReplaceCause): void {
+    if (isBroken(cause)) this.#turn?.abort()
+    this.hurry()
+    this.replaceCause = cause
+    this.#saveRecord()
     this.#deps.onChange(this.status)
   }
 
   /** The ring has enough other replicas, so this one waits for no turn. */
-  markSurplus({ isUrgent }: { readonly isUrgent: boolean }): void {
-    if (!isUrgent && !this.mustRestart && !this.isSurplus) this.#patience = new AbortController()
+  markSurplus(urgency: Urgency): void {
+    const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
+    this.#hasFailed ||= urgency === 'failed'
+    if (mayWait && (urgency === 'patient' || urgency === 'unasked')) {
+      this.#patience = new AbortController()
+      this.#isUnasked = urgency === 'unasked'
+    }
     this.isSurplus = true
     this.#turn?.abort()
   }
 
-  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. */
+  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
   hurry(): void {
     this.#patience?.abort()
+    if (!this.#isUnasked) return
+    this.#isUnasked = false
+    this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)
+    this.#schedule()
   }
 
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
   async waitForTurn(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#turn?.abort()
-    if (!this.wasReady || this.state !== 'ready' || this.isSurplus) return
+    if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
+      return
     const turn = new AbortController()
     this.#turn = turn
     const signals = limit === undefined ? [turn.signal] : [turn.signal, limit]
@@ -256,10 +301,16 @@ export class Service implements ManagedService {
     this.#startAbort.abort()
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
-    const { stop } = this.spec
-    const settings = this.#patience ? { ...stop, drain: Math.max(stop.drain, PATIENT_DRAIN_MS) } : stop
-    const options = { drain: drainer !== undefined, timeoutMs, settings }
-    this.#apply(this.#core.stop(this.#nowMs(), options))
+    const cause = this.replaceCause
+    const usual = this.#patience ? patientStopOf(this.spec, this.#isUnasked) : this.spec.stop
+    const settings = isBroken(cause) ? { ...this.spec.stop, drain: cause.drainMs } : usual
+    const options = {
+      drain: drainer !== undefined,
+      timeoutMs,
+      settings,
+      mayHang: this.#hasFailed || isBroken(cause),
+    }
+    this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
 
   /** Ends the supervision, but not the process. `remove` also deletes the service's files. */
@@ -397,6 +448,7 @@ export class Service implements ManagedService {
   #onEnd(reason: ServiceReason): void {
     this.#instance = undefined
     this.wasReady = false
+    this.replaced = undefined
     this.#probeAbort.abort()
     this.#probeAbort = new AbortController()
     this.#drainAbort.abort()
@@ -418,22 +470,19 @@ export class Service implements ManagedService {
       if (asked === this.#instance) this.#apply(this.#core.probed(problem, this.#nowMs()))
       return
     }
-    const target = readinessOf(this.spec)
+    const target = this.readinessTarget
     const instance = this.#instance
     if (target === undefined || instance === undefined) return
-    const { containerIp } = instance
-    const ip = containerIp ?? instance.ip ?? target.ip
-    const isOwnPort = containerIp !== undefined && target.port === this.spec.port
-    const port = (isOwnPort ? this.spec.containerPort : undefined) ?? target.port
     const { signal } = this.#probeAbort
     const { clock } = this.#deps
-    const result = await checkReadiness({ ...target, ip, port }, { timeoutMs, clock, signal })
+    const result = await checkReadiness(target, { timeoutMs, clock, signal })
     if (instance !== this.#instance) return
     const { failure, advice, limit } = result
     this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
     const isAnswer = target.kind === 'http' && (failure === 'status' || advice !== undefined)
     const problem = isAnswer ? `GET ${target.path} ${result.problem}` : result.problem
-    const elsewhere = failure === 'refused' ? this.#listensElsewhere(instance, ip, port) : undefined
+    const elsewhere =
+      failure === 'refused' ? this.#listensElsewhere(instance, target.ip, target.port) : undefined
     this.#apply(
       this.#core.probed(elsewhere?.problem ?? problem, this.#nowMs(), elsewhere?.advice ?? advice),
     )
@@ -498,8 +547,14 @@ export class Service implements ManagedService {
     if (state === 'ready') this.wasReady = true
     if (state !== this.#lastState) this.#onNewState(state)
     this.#noteEnd()
-    this.#runtime.saveRecord(this)
+    this.#saveRecord()
     this.#deps.onChange(this.status)
+  }
+
+  /** The next agent completes a replacement like a restart. */
+  #saveRecord(): void {
+    const mustRestart = this.mustRestart || this.replaceCause !== undefined
+    this.#runtime.saveRecord({ wasReady: this.wasReady, mustRestart })
   }
 
   #onNewState(state: ServiceState): void {

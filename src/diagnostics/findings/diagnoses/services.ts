@@ -27,6 +27,11 @@ export const SERVICE_DIAGNOSES = {
     },
   },
   restarted: { severity: 'ok', isEvent: true, sentence: restartedSentence },
+  replaced: {
+    severity: 'ok',
+    isEvent: true,
+    sentence: ({ service }) => say`${service?.name} on ${service?.node} ${service?.replacement}`,
+  },
   crashed: {
     severity: 'wrong',
     isCertain: true,
@@ -125,6 +130,7 @@ export const SERVICE_DIAGNOSES = {
     sentence: about =>
       say`${theService(about)} is being drained and stopped${ifKnown` (${about.service?.reason})`}${ifKnown`, ${count(about.server?.traffic?.sessions, 'session')} left`}`,
   },
+  'stop-killed': { severity: 'wished', isNotice: true, sentence: warningSentence },
   'stop-waits': { severity: 'wrong', sentence: warningSentence },
   stopped: {
     severity: 'wrong',
