@@ -44,7 +44,12 @@ const SERVER: ServerCounters = {
 /** @param answers the backend's counters at each question. The last ones stay */
 async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
   const clock = new VirtualClock()
-  const haproxy = { pid: 1, servers: [SERVER], sessionLists: 0, onReceipt: (_: Receipt) => {} }
+  const haproxy = {
+    pid: 1,
+    servers: [SERVER],
+    sessionLists: 0,
+    onReceipt: (() => {}) as (receipt: Receipt) => void,
+  }
   const metrics = new Metrics({
     clock,
     log: silentLog,

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { BAD, CLUSTER, DRAIN, FACTS, MEMBER, POOL, SERVER } from '../../../test/support/sample-facts.ts'
 import { headlineOf } from '../../api/index.ts'
-import { sumOf } from '../../base/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import type { Facts, ServerFacts } from '../findings/facts.ts'
 import { makeFinding, nextStepOf } from '../findings/finding.ts'
