@@ -4,7 +4,7 @@ import { DOWN_AFTER_MS, type Share } from '../placement/index.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
 import type { Counts, Usage, UsageRequest } from './calls.ts'
 import type { Demand } from './demand.ts'
-import type { OwnCounts } from './pool-counter.ts'
+import type { OwnCounts } from './own-counts.ts'
 import { type Advice, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 
