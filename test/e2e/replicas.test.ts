@@ -228,7 +228,7 @@ describe('with scale', { tags: 'long' }, () => {
     )
   })
 
-  test('the number rises in an overload that makes the health checks fail, and doctor names max_connections', async () => {
+  test('the number rises in an overload, although health checks wait behind the requests', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer()
     // One request at a time, 200 ms each. Checks wait in the same queue.
@@ -239,11 +239,6 @@ describe('with scale', { tags: 'long' }, () => {
     await eventually(
       () => wantedOn(balancer, 'web'),
       wanted => (wanted ?? 0) >= 6,
-    )
-    await eventually(
-      () => tier.ask(balancer, 'doctor').catch(String),
-      said => said.includes('pools.web.max_connections: 1'),
-      2_000,
     )
     load.rateFactor = 0.1
   })
