@@ -42,7 +42,7 @@ const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
 const outlierFault = (cause: unknown) =>
-  cause === 'hung' ? 'holds requests and answers none' : 'answers with errors'
+  cause === 'hung' ? 'accepts requests and answers none' : 'answers with errors'
 
 /** Explains the states of servers and services, refused drains, and warnings. */
 export const REASONS: Sentences<CodedMessage, 'code'> = {

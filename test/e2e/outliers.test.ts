@@ -58,7 +58,7 @@ async function untilReplaced(lb: TierAgent, url: string, count: number): Promise
 const guardsOf = async (lb: TierAgent) => (await lb.status()).balancer?.guards?.join() ?? ''
 
 test.concurrent.each([
-  ['block', 'holds requests and answers none', 'it hung', {}],
+  ['block', 'accepts requests and answers none', 'it hung', {}],
   ['break', 'answers with errors', 'it answered with errors', { scale: 2 }],
 ])('a server that got /%s is ejected, named and replaced', async (path, fault, cause, more) => {
   await using tier = await Tier.open()

@@ -172,11 +172,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(lb, 'm4', /^m4 (is|has been) out of .*nothing listens on .*connection refused/),
   ).toBe(1)
   expect(
-    await says(
-      lb,
-      'm5',
-      /^m5 (is|has been) out of .*not answered within the check's timeout.*frozen or overloaded/,
-    ),
+    await says(lb, 'm5', /^m5 accepts requests and answers none: it gets no new requests in pool web/),
   ).toBe(1)
   expect(
     await says(

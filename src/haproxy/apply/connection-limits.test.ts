@@ -1,0 +1,54 @@
+import { expect, test } from 'vitest'
+import { HIGH_MAXCONN } from '../config/config.ts'
+import { ConnectionLimits, type ServerTraffic } from './connection-limits.ts'
+
+/** A pool with one server. `second` lets a second of its traffic pass, and returns its limit in HAProxy. */
+function poolWith({ concurrency = 0, max_connections = null as number | null }) {
+  const limits = new ConnectionLimits()
+  if (concurrency > 0) limits.concurrencies = new Map([['web', concurrency]])
+  const settings = { web: { mode: 'http', max_connections } } as const
+  let limit: number | undefined
+  return (given: Partial<ServerTraffic> & { long?: number }, queued = 0) => {
+    const { requests = 0, open = 0, long = 0 } = given
+    const backends = [{ backend: 'web', server: 'slot1', requests, open, long }]
+    const idle = { answers: 0, errors: 0, broken: 0, retries: 0, meanMs: 200 }
+    const server = { pool: 'web', address: '10.0.0.2:80', requests, open, backends, ...idle, ...given }
+    limits.sample({ spanMs: 1_000, servers: [server], pools: new Map([['web', { queued }]]) }, settings)
+    for (const command of limits.commands(1, ['web/slot1', 'web/door'], settings))
+      if (command.kind === 'maxconn') limit = command.to
+    return limit
+  }
+}
+
+const FULL = { requests: 10, answers: 10, open: 2 }
+
+test('an event loop gets no limit, however many requests it has', () => {
+  expect(poolWith({})({ requests: 5_000, answers: 5_000, open: 900 })).toBeUndefined()
+})
+
+test('a server with slots keeps its limit in an overload, and WebSockets do not count', () => {
+  const second = poolWith({ concurrency: 2 })
+  expect([second(FULL, 50), second(FULL, 90)]).toEqual([2, 2])
+  expect(second({ ...FULL, open: 12, long: 10 })).toBeGreaterThanOrEqual(12)
+  expect(second(FULL)).toBe(2)
+})
+
+test("slow uploads that block all slots raise the limit, but not an operator's max_connections", () => {
+  const limits = [{ concurrency: 2 }, { max_connections: 2 }].map(poolWith).map(second => {
+    second(FULL)
+    return second({ open: 2 }, 5)
+  })
+  expect(limits).toEqual([6, 2])
+})
+
+test('a server whose backlog overflows gets a limit, until no request has waited for 10 s', () => {
+  const second = poolWith({})
+  expect(second({ ...FULL, open: 40, retries: 20 })).toBe(5)
+  expect(second({ ...FULL, open: 5 }, 30)).toBe(5)
+  const afterSurge = Array.from({ length: 10 }, () => second(FULL))
+  expect(afterSurge.slice(-2)).toEqual([5, HIGH_MAXCONN])
+})
+
+test('a server that has died gets no limit', () => {
+  expect(poolWith({})({ answers: 10, retries: 20 })).toBeUndefined()
+})
