@@ -190,7 +190,8 @@ describe('a server that is broken', () => {
 
 function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }: Run) {
   const { servers: count = 3, workers = NEVER, rateAt = () => rate, aimed = 0 } = site
-  const { float: random } = seededRandom(seed)
+  const seeded = seededRandom(seed)
+  const random = () => seeded.float()
   const ids = Array.from({ length: count }, (_, id) => id)
   const balancers = Array.from({ length: balancerCount }, () => ({
     outliers: new Outliers(),
