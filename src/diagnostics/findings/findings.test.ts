@@ -842,3 +842,14 @@ test('a service without a pool does not miss a balancer, although its host has a
   })
   expect(findingsOf(facts).map(({ code }) => code)).not.toContain('no-balancer')
 })
+
+test('failed requests name the crash of a replica that is ready again, and say that it repeats', () => {
+  const causeAfter = (stateAgeMs: number) => {
+    const crashed = { ...SERVICE, pool: 'web', stateAgeMs, restarts: 2, failure: 'out of memory' }
+    const warning = { code: 'requests-fail', pool: 'web', failed: 2 } as const
+    const about = { facts: { ...FACTS, services: [crashed] }, name: 'web', warning }
+    return causeOf({ code: 'requests-fail', severity: 'wrong', about })
+  }
+  expect(causeAfter(3_000)).toContain('has crashed: out of memory. That repeats: 2 restarts so far')
+  expect(causeAfter(60_000)).toContain('No cause is known')
+})

@@ -1,7 +1,11 @@
 /** Diagnoses of a pool and its requests. */
+import { sumOf } from '../../../base/index.ts'
 import { age, count, ifKnown, say, toSentence } from '../../../messages/index.ts'
 import { type Case, poolText } from '../cases.ts'
 import { type Diagnosis, has, type Headline, is, warningSentence } from './diagnosis.ts'
+
+/** A crash explains the requests that fail in this time after it. */
+const CRASH_AGE_MS_MAX = 15_000
 
 export const POOL_DIAGNOSES = {
   'pool-well': { severity: 'ok', isDetail: true, sentence: poolSummary },
@@ -121,8 +125,22 @@ function serverProblem({ worstServer, hasMembers, pool, warning }: Case): string
   return hasMembers === false && pool?.servers === 0 ? ': no member announces it' : ''
 }
 
-function failureCause({ warning }: Case): string | undefined {
-  return warning?.code === 'requests-fail' && warning.cause ? toSentence(warning.cause) : undefined
+function failureCause(about: Case): string | undefined {
+  const { warning } = about
+  if (warning?.code !== 'requests-fail') return undefined
+  return recentCrash(about) ?? (warning.cause && toSentence(warning.cause))
+}
+
+/** A replica is often ready again before its failed requests are counted. Then it has no trouble of its own. */
+function recentCrash({ facts, name: pool }: Case): string | undefined {
+  const crashed = facts.services.filter(
+    service => service.pool === pool && service.failure !== undefined,
+  )
+  const [last] = crashed.toSorted((a, b) => a.stateAgeMs - b.stateAgeMs)
+  if (last === undefined || last.stateAgeMs > CRASH_AGE_MS_MAX) return undefined
+  const restarts = sumOf(crashed, 'restarts')
+  const repeats = restarts > 1 ? say`. That repeats: ${count(restarts, 'restart')} so far` : ''
+  return say`${last.name} on ${last.node} has crashed: ${last.failure}${repeats}`
 }
 
 /** A host name needs no word before it. */
