@@ -45,7 +45,7 @@ test('plan shows what apply then does, and a rollback survives kill -9 until the
   expect(plan.code).toBe(6)
   expect((await muster(balancer, 'plan', '--detailed-exit')).code).toBe(2)
   expect(plan.stdout).toMatch(
-    /^plan ([0-9a-f]{12}): a hitless reload\n\n {2}because backend web: timeout server changed/,
+    /^plan ([0-9a-f]{12}): a hitless reload\n\n {2}because backend web: timeout server, timeout queue changed/,
   )
   expect(plan.stdout).toMatch(
     /balancer\.pools\.web\.timeouts\.server {2}"30s" → "12s" {2}\(.*muster\.yaml/,
