@@ -53,14 +53,14 @@ export interface Outlier {
 
 /** A silent server is probed after the pool's mean answer time, but not later than this. */
 const PROBE_AFTER_MS_MAX = 2_000
-/** Limits for the time in which a probe must be answered. Samples are about 1 s apart. */
+/** The shortest and the longest wait for the answer to a probe. Samples are about 1 s apart. */
 const PROBE_MS_MIN = 900
 const PROBE_MS_MAX = 5_000
 /** Garbage collection or a slow page can block a server for seconds. After this time, it hangs. */
 const CONFIRM_MS_MIN = 10_000
 /** When a database comes back, its clients answer within this time of each other. */
 const WITNESS_MS = 2_000
-/** So many good servers are probed, to see whether the probe of an outlier fails everywhere. */
+/** Muster also probes this many good servers. They show whether the probe fails everywhere. */
 const WITNESSES = 2
 /** A server counts as answering for this long after a good answer. It is shorter than a confirmation takes. */
 const ANSWERING_MS = 5_000
@@ -70,12 +70,12 @@ const ERRORS_MIN = 5
 const ERRORS_MAX = 200
 /** The two-proportion z-test must give 4 standard deviations. Chance does that once in 30,000 tests. */
 const Z_SQUARED_MIN = 16
-/** A server stays if it gives more good answers than this share of its peers' mean, whatever else it is asked for. */
+/** A server stays if its good answers reach this share of the mean of its peers. Its errors do not matter then. */
 const GOOD_SHARE_MAX = 0.6
 /** The first ejection for errors. Each further one in a row is twice as long. */
 const EJECTION_MS_MIN = 10_000
 const EJECTION_MS_MAX = 60_000
-/** A server whose probe fails, too, is tried again after this time. So much time also ends a row of ejections. */
+/** A server whose probe also fails is tried again after this time. After this time without an ejection, its count begins at 0. */
 const RETRY_MS = 5 * 60_000
 /** So many ejections without a good answer between them confirm the fault. */
 const EJECTIONS_TO_CONFIRM = 3

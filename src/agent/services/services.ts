@@ -143,7 +143,7 @@ export class HostServices {
   /** By service: the one replica that has the new version of a deploy, until the others follow. */
   readonly #canaries = new Map<string, string>()
   readonly #scaledRestarts: ScaledRestarts
-  /** Of the last change that has replaced working services. */
+  /** The trial of the last change that has replaced working services. */
   #trial: Trial | undefined
   /** Defined as soon as the agent begins to stop. */
   #drainsEndAtMs: number | undefined

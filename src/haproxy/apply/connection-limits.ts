@@ -50,8 +50,9 @@ type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
 
 /** So many failed connections take a server out (`error-limit`). */
 const LATE_CONNECTIONS_MIN = 3
-/** An overflow is over after the first time without a queue. After the second time, its limit may be outdated. */
+/** An overflow ends when no request has waited for this long. */
 const OVERFLOW_CALM_MS = 10_000
+/** An overflow also ends after this time, because its limit may be outdated. */
 const OVERFLOW_MS_MAX = 120_000
 
 /**
