@@ -214,7 +214,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'change-waits': ({ outdated, unready }) =>
     say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run muster restart ${unready?.[0]?.name}, or apply another configuration`,
   'rolled-back': ({ generation }) =>
-    say`an operator went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
+    say`the balancer went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
   'settings-differ': ({ balancer, paths, isSharing }) =>
     say`balancer ${balancer} and this one differ in ${paths}${isSharing ? ', so a move of the shared address can change what visitors get' : ''}. To make them alike, edit muster.yaml on one of them, and run there: muster apply`,
   'failover-hook-fails': ({ ip, isHolder, exitStatus, output }) =>

@@ -67,7 +67,7 @@ test('plan shows what apply then does, and a rollback survives kill -9 until the
   await untilReady(balancer, ['web-1'])
   expect(file()).toContain('timeout server 30000ms')
   expect((await muster(balancer, 'status')).stdout).toContain(
-    'an operator went back to generation 1 of the configuration',
+    'the balancer went back to generation 1 of the configuration',
   )
   const listed = (await muster(balancer, 'rollback', '--list')).stdout
   expect([...listed.matchAll(GENERATIONS)].map(([, number, , current]) => [number, current])).toEqual([

@@ -488,7 +488,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   expect((await muster(lb, 'apply')).exit).toBe(0)
   expect(await ask(tier.site)).toMatch(/status 200|fine/)
   expect((await muster(lb, 'rollback')).exit).toBe(0)
-  expect(await says(lb, undefined, /^an operator went back to generation 1 of the configuration/)).toBe(
+  expect(await says(lb, undefined, /^the balancer went back to generation 1 of the configuration/)).toBe(
     0,
   )
   expect((await muster(lb, 'apply')).exit).toBe(0)

@@ -355,8 +355,11 @@ export class Configuring {
     const { journal } = this.#deps
     const actor = query.user ?? 'operator'
     try {
-      const report = await this.#queue.run(() => makeChange(actor))
-      this.#lastProblem = undefined
+      const report = await this.#queue.run(async () => {
+        const made = await makeChange(actor)
+        this.#lastProblem = undefined // in this turn, because the next one can be the undo of this change
+        return made
+      })
       const settings = settingsInForceBy(report.plan)
       journal.append({ kind: 'command', actor, command, outcome: outcomeOf(report), settings })
       return report
