@@ -62,9 +62,8 @@ defaults
     timeout http-keep-alive 30s
     timeout connect 250ms
     timeout server 30s
-    timeout queue 5s
+    timeout queue 30s
     timeout tunnel 1h
-    timeout check 500ms
     option redispatch 1
 
 frontend muster-stats
@@ -87,6 +86,7 @@ backend {{name}}
     retry-on {{retryOn}}${WAIT_FOR_SERVER}
     option httpchk
     http-check send meth GET uri {{checkPath}}
+    timeout check {{checkTimeoutMs}}ms
     option srvtcpka
     default-server inter {{checkIntervalMs}}ms fastinter {{checkFastMs}}ms downinter {{checkDownMs}}ms fall 2 rise 1
     default-server observe layer4 error-limit 3 on-error mark-down

@@ -1,20 +1,28 @@
 import { expect, test } from 'vitest'
 import { HIGH_MAXCONN } from '../config/config.ts'
+import { parseStructure } from '../file/config-structure.ts'
 import { ConnectionLimits, type ServerTraffic } from './connection-limits.ts'
 
 /** A pool with one server. `second` lets a second of its traffic pass, and returns its limit in HAProxy. */
-function poolWith({ concurrency = 0, max_connections = null as number | null }) {
+function poolWith({
+  concurrency = 0,
+  max_connections = null as number | null,
+  line = 'timeout queue 30s',
+}) {
+  const file = parseStructure(
+    `backend web\n${line}\nserver slot1 10.0.0.2:80\nserver door unix@/door maxconn 9`,
+  )
   const limits = new ConnectionLimits()
   if (concurrency > 0) limits.concurrencies = new Map([['web', concurrency]])
   const settings = { web: { mode: 'http', max_connections } } as const
   let limit: number | undefined
-  return (given: Partial<ServerTraffic> & { long?: number }, queued = 0) => {
-    const { requests = 0, open = 0, long = 0 } = given
-    const backends = [{ backend: 'web', server: 'slot1', requests, open, long }]
+  return (given: Partial<ServerTraffic> & { long?: number; maxconn?: number }, queued = 0) => {
+    const { requests = 0, open = 0, long = 0, maxconn } = given
+    const backends = [{ backend: 'web', server: 'slot1', requests, open, long, maxconn }]
     const idle = { answers: 0, errors: 0, broken: 0, retries: 0, meanMs: 200 }
     const server = { pool: 'web', address: '10.0.0.2:80', requests, open, backends, ...idle, ...given }
     limits.sample({ spanMs: 1_000, servers: [server], pools: new Map([['web', { queued }]]) }, settings)
-    for (const command of limits.commands(1, ['web/slot1', 'web/door'], settings))
+    for (const command of limits.commands(1, file, settings))
       if (command.kind === 'maxconn') limit = command.to
     return limit
   }
@@ -51,4 +59,13 @@ test('a server whose backlog overflows gets a limit, until no request has waited
 
 test('a server that has died gets no limit', () => {
   expect(poolWith({})({ answers: 10, retries: 20 })).toBeUndefined()
+})
+
+test('a limit that a former agent has set for a surge does not stay', () => {
+  expect(poolWith({})({ ...FULL, maxconn: 5 })).toBe(HIGH_MAXCONN)
+})
+
+test("a backend with the user's own maxconn, or without timeout queue, is left alone", () => {
+  for (const line of ['timeout queue 5s\ndefault-server maxconn 7', 'timeout connect 1s'])
+    expect(poolWith({ concurrency: 2, line })({ ...FULL, maxconn: 7 })).toBeUndefined()
 })

@@ -1,6 +1,7 @@
 import { isBusy, poolOf, type Traffic } from '../../pool/index.ts'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
+import { nameIn, type Structure } from '../file/config-structure.ts'
 import type { Command } from '../runtime/commands.ts'
 
 /** The traffic of one address in all backends of its pool, since the last sample. */
@@ -16,6 +17,7 @@ export interface ServerTraffic extends Traffic {
     readonly requests: number
     readonly open: number
     readonly long: number
+    readonly maxconn?: number | undefined
   }[]
 }
 
@@ -83,12 +85,15 @@ export class ConnectionLimits {
     const [unworked, overflows] = [this.#unworked, this.#overflows]
     this.#unworked = new Map()
     this.#overflows = new Map()
+    const sentBefore = this.#sent.size
     for (const traffic of servers) {
       const { pool, meanMs, backends } = traffic
       if (settings[pool]?.mode !== 'http') continue
       const queued = pools.get(pool)?.queued ?? 0
-      for (const { backend, server, requests, open, long } of backends) {
+      for (const { backend, server, requests, open, long, maxconn = HIGH_MAXCONN } of backends) {
         const key = `${backend}/${server}`
+        // A former agent may have left a limit.
+        if (maxconn < HIGH_MAXCONN && !this.#sent.has(key)) this.#sent.set(key, maxconn)
         const overflow = overflowAfter(overflows.get(key), traffic, queued, spanMs)
         if (overflow !== undefined) this.#overflows.set(key, overflow)
         if (this.#slotsOf(key, settings[pool]) === undefined) continue
@@ -102,27 +107,27 @@ export class ConnectionLimits {
       }
     }
     const hasUnworked = [...this.#unworked.values()].some(({ long, stuck }) => long + stuck > 0)
-    return hasUnworked || this.#overflows.size > 0
+    return hasUnworked || this.#overflows.size > 0 || this.#sent.size > sentBefore
   }
 
   /**
    * Returns the commands for the limits that HAProxy does not have yet, and counts them as sent. Free slots get their
    * limit, too. Otherwise a new server would take the whole queue.
-   * @param servers all `backend/server` of the worker
+   * @param loaded the worker's file
    */
   commands(
     workerPid: number | undefined,
-    servers: Iterable<string>,
+    loaded: Structure,
     settings: Readonly<Record<string, LimitSettings>>,
   ): Command[] {
-    if (workerPid !== this.#workerPid) this.forgetSent()
+    if (workerPid !== (this.#workerPid ?? workerPid)) this.forgetSent()
     this.#workerPid = workerPid
     const isAnyLimited = Object.entries(settings).some(entry => this.#slotsOf(...entry) !== undefined)
     if (!isAnyLimited && this.#sent.size + this.#overflows.size === 0) return []
     const commands: Command[] = []
-    for (const server of servers) {
+    for (const server of serversToLimit(loaded, settings)) {
       const slots = this.#slotsOf(server, settings[poolOf(server)])
-      if (server.endsWith('/door') || (slots === undefined && !this.#sent.has(server))) continue
+      if (slots === undefined && !this.#sent.has(server)) continue
       const { long = 0, stuck = 0, admitted = 0 } = this.#unworked.get(server) ?? {}
       // Twice, because more of them come until the next sample.
       const to = Math.min(HIGH_MAXCONN, (slots ?? HIGH_MAXCONN) + 2 * Math.max(long, stuck) + admitted)
@@ -147,6 +152,31 @@ export class ConnectionLimits {
     const found = this.#overflows.get(name)?.slots
     return found === undefined ? declared : Math.min(found, declared ?? found)
   }
+}
+
+/**
+ * Lists the `backend/server` whose limits Muster sets. A backend keeps a `maxconn` of the user's own. Without
+ * `timeout queue` it gets none, because its requests could wait only for `timeout connect`.
+ */
+function serversToLimit(
+  loaded: Structure,
+  settings: Readonly<Record<string, LimitSettings>>,
+): string[] {
+  let defaults: readonly string[] = []
+  return loaded.flatMap(({ title, lines: ownLines, servers: all }) => {
+    if (title.startsWith('defaults')) defaults = ownLines
+    const lines = [...defaults, ...ownLines]
+    const servers = all.filter(({ name }) => name !== 'door')
+    const declared = settings[poolOf(nameIn(title))]?.max_connections
+    const isOwn = (limit: number) => limit !== declared && limit !== HIGH_MAXCONN
+    const hasOwnLimit =
+      servers.some(({ maxconn }) => maxconn !== undefined) ||
+      lines.some(line =>
+        isOwn(Number(/^default-server.* maxconn (\d+)/.exec(line)?.[1] ?? HIGH_MAXCONN)),
+      )
+    const canQueue = lines.some(line => line.startsWith('timeout queue '))
+    return canQueue && !hasOwnLimit ? servers.map(({ key }) => key) : []
+  })
 }
 
 /** A busy server whose connections are late, although it answers, has a full backlog. */

@@ -195,10 +195,9 @@ export class Reconciler {
     return Math.min(nextPassMs, followUpAtMs)
   }
 
-  /** Limits change each second, so they get no receipts. A user's template sets its own. */
-  async #sendLimits({ workerPid, servers }: Observation): Promise<void> {
-    if (this.layout.hasUserTemplate) return
-    const commands = this.limits.commands(workerPid, servers.keys(), this.layout.config.pools)
+  /** Limits change each second, so they get no receipts. */
+  async #sendLimits({ workerPid, loaded }: Observation): Promise<void> {
+    const commands = this.limits.commands(workerPid, loaded, this.layout.config.pools)
     await this.#deps.control.send(commands).catch((failure: unknown) => {
       this.limits.forgetSent()
       throw failure
