@@ -284,7 +284,7 @@ export class Balancer implements AsyncDisposable {
   setStartingPools(pools: readonly string[]): void {
     const { requestQueue, control } = this.#parts
     requestQueue.setStartingPools(new Set(pools))
-    control.markStarting(pools).catch(() => undefined) // the next call tries again
+    control.markPools('starting', pools).catch(() => undefined) // the next call tries again
   }
 
   /** Reports when a guard begins or stops acting. */

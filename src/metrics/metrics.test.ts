@@ -38,6 +38,8 @@ const SERVER: ServerCounters = {
   broken: 0,
   connectErrors: 0,
   retries: 0,
+  clientAborts: 0,
+  downs: 0,
   meanMs: 0,
 }
 
@@ -58,7 +60,7 @@ async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
     serverCounters: async () => haproxy,
     longSessions: async () => {
       haproxy.sessionLists++
-      return new Map([['web/slot1', { tunnels: 2, streams: 1 }]])
+      return new Map([['web/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
     },
     balancer: {
       countWaiting: () => new Map(),

@@ -94,6 +94,10 @@ export interface ServerSample {
   readonly connectErrors: number
   /** Requests that HAProxy has tried again (`wretr`). */
   readonly retries: number
+  /** Requests whose client has left after the server got them (`cli_abrt`). */
+  readonly clientAborts: number
+  /** How often failed checks or connections have taken the server out (`chkdown`). */
+  readonly downs: number
   /** Requests and tunnels that are open now (`scur`). */
   readonly open: number
   /**
@@ -114,6 +118,8 @@ export interface ServerSample {
     readonly requests: number
     readonly open: number
     readonly long: number
+    /** Requests that the client has not sent to their end. They are not in `long`. */
+    readonly uploads: number
     /** Undefined without a limit. */
     readonly maxconn: number | undefined
   }[]

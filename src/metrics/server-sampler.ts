@@ -14,7 +14,16 @@ export interface ServerSamplerDeps {
 }
 
 /** The counters that only grow. The other fields tell how things are now. */
-const COUNTERS = ['requests', 'answers', 'errors', 'broken', 'connectErrors', 'retries'] as const
+const COUNTERS = [
+  'requests',
+  'answers',
+  'errors',
+  'broken',
+  'connectErrors',
+  'retries',
+  'clientAborts',
+  'downs',
+] as const
 /** Up to this many servers are read each second. A reading of 5,000 servers has 4 MB, and delays changes. */
 const SERVERS_PER_SECOND = 200
 /** While no pool has traffic, the servers are read only once in this many seconds. */
@@ -126,6 +135,7 @@ export class ServerSampler {
         requests,
         open,
         long: sessions[i]?.long ?? 0,
+        uploads: this.#long.get(`${backend}/${server}`)?.uploads ?? 0,
         maxconn,
       })),
     }

@@ -5,7 +5,7 @@ import {
   NO_TRAFFIC,
   type Outlier,
   Outliers,
-  type OutlierTimeouts,
+  type OutlierSettings,
   type Traffic,
 } from './outliers.ts'
 import { isListed, isServing, type Server } from './server.ts'
@@ -46,9 +46,9 @@ const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
 
-/** The settings of a pool with `outliers: true`. `timeouts` is undefined in mode tcp, where HAProxy sees no answers. */
+/** The settings of a pool with `outliers: true`. `outliers` is undefined in mode tcp, where HAProxy sees no answers. */
 export interface GuardedPool {
-  readonly timeouts: OutlierTimeouts | undefined
+  readonly outliers: OutlierSettings | undefined
 }
 
 interface Failures {
@@ -127,8 +127,8 @@ export class Guards {
     const before = this.#outliers
     this.#outliers = new Map()
     for (const [pool, ofPool] of groupBy(guarded.filter(isJudged), ({ wanted }) => wanted.pool)) {
-      const timeouts = settingsOf(pool)?.timeouts
-      if (timeouts === undefined) continue
+      const settings = settingsOf(pool)?.outliers
+      if (settings === undefined) continue
       const outliers = before.get(pool) ?? new Outliers()
       this.#outliers.set(pool, outliers)
       const sampled = ofPool.map(({ key }) => ({
@@ -136,7 +136,7 @@ export class Guards {
         traffic: trafficOf(key),
         isChecking: checking.has(key),
       }))
-      outliers.sample(sampled, timeouts, nowMs)
+      outliers.sample(sampled, settings, nowMs)
     }
   }
 

@@ -12,6 +12,8 @@ interface Answer {
   readonly ms: number
   readonly isError?: boolean
   readonly openMs?: number
+  /** The visitor leaves at once. */
+  readonly isLeft?: boolean
 }
 
 interface Asked {
@@ -106,6 +108,23 @@ describe('what is harmless replaces no server, lets no request time out, and lea
       expect(longestEjectionMs, JSON.stringify(run)).toBeLessThanOrEqual(61_000)
     }
   })
+})
+
+test('a visitor who aims errors at a server that others use does not eject it', () => {
+  const site: Site = {
+    answer: ({ path }) => (path === -1 ? ERROR : FAST),
+    aimed: 50,
+    rateAt: () => 200,
+  }
+  for (const run of RUNS) expect(simulate(site, run).ejectedMax, JSON.stringify(run)).toBe(0)
+})
+
+test('a visitor who keeps one server silent with his own requests does not get it replaced', () => {
+  const site: Site = {
+    answer: ({ path }) => (path === -1 ? { ms: 29_000, isLeft: true } : FAST),
+    aimed: 8,
+  }
+  for (const run of RUNS) expect(simulate(site, run).confirmedAtMs, JSON.stringify(run)).toBeUndefined()
 })
 
 describe('a server that is broken', () => {
@@ -226,8 +245,9 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
   }
   const send = (balancer: Balancer, server: number, path: number) => {
     const traffic = balancer.traffic[server] as Balancer['traffic'][number]
-    const { ms, isError = false, openMs = 0 } = ask(server, path)
+    const { ms, isError = false, openMs = 0, isLeft = false } = ask(server, path)
     traffic.requests++
+    if (isLeft) return
     traffic.open++
     const isLate = ms > TIMEOUTS.serverMs
     if (isLate || isError) result.lost++
@@ -250,7 +270,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
     const { outliers, traffic, probing, ejectedSinceMs } = balancer
     outliers.sample(
       traffic.map((own, id) => ({ key: `${id}`, traffic: { ...own } })),
-      TIMEOUTS,
+      { ...TIMEOUTS, canVisitorsChoose: aimed > 0 },
       nowMs,
     )
     for (const own of traffic) Object.assign(own, { requests: 0, answers: 0, errors: 0, broken: 0 })

@@ -34,10 +34,12 @@ export interface SampledServer {
   readonly isChecking?: boolean | undefined
 }
 
-/** The pool's `check.timeout` and `timeouts.server`, ms. */
-export interface OutlierTimeouts {
+export interface OutlierSettings {
+  /** The pool's `check.timeout` and `timeouts.server`, ms. */
   readonly checkMs: number
   readonly serverMs: number
+  /** A visitor can choose his server, by a cookie or a hash. So he can make any server look worse than its peers. */
+  readonly canVisitorsChoose?: boolean
 }
 
 export const OUTLIER_CAUSES = ['hung', 'failing'] as const
@@ -58,8 +60,8 @@ const PROBE_MS_MIN = 900
 const PROBE_MS_MAX = 5_000
 /** Garbage collection or a slow page can block a server for seconds. After this time, it hangs. */
 const CONFIRM_MS_MIN = 10_000
-/** When a database comes back, its clients answer within this time of each other. */
-const WITNESS_MS = 2_000
+/** When a database comes back, or an overload ends, the servers answer within this time of each other. */
+const WITNESS_MS = 7_000
 /** Muster also probes this many good servers. They show whether the probe fails everywhere. */
 const WITNESSES = 2
 /** A server counts as answering for this long after a good answer. It is shorter than a confirmation takes. */
@@ -153,11 +155,11 @@ export class Outliers {
   }
 
   /** Takes a sample of all servers, and judges them. Servers that are not listed are forgotten. */
-  sample(servers: readonly SampledServer[], timeouts: OutlierTimeouts, nowMs: number): void {
+  sample(servers: readonly SampledServer[], settings: OutlierSettings, nowMs: number): void {
     const keys = new Set(servers.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!keys.has(key)) this.#histories.delete(key)
     for (const key of keys) if (!this.#histories.has(key)) this.#histories.set(key, newHistory())
-    const limits = limitsOf([...this.#histories.values()], timeouts)
+    const limits = limitsOf([...this.#histories.values()], settings)
     const all = servers.map(server => ({
       ...server,
       history: this.#histories.get(server.key) as History,
@@ -169,6 +171,7 @@ export class Outliers {
       const peers = isEjected(history) ? total : without(total, countsOf([traffic]))
       if (traffic.answers > traffic.errors) history.lastGoodMs = nowMs
       countErrors(history, traffic, peers)
+      if (limits.canVisitorsChoose && history.lastGoodMs === nowMs) acquit(history, nowMs)
       countSilence(history, traffic, peers, nowMs)
       const isOverdue =
         history.unanswered > history.excused &&
@@ -221,7 +224,10 @@ export class Outliers {
 type Limits = ReturnType<typeof limitsOf>
 
 /** A pool of slow pages gets more time. */
-function limitsOf(all: readonly History[], { checkMs, serverMs }: OutlierTimeouts) {
+function limitsOf(
+  all: readonly History[],
+  { checkMs, serverMs, canVisitorsChoose = false }: OutlierSettings,
+) {
   const measured = all.filter(({ meanMs }) => meanMs > 0)
   const meanMs = sumOf(measured, 'meanMs') / Math.max(1, measured.length)
   return {
@@ -230,6 +236,7 @@ function limitsOf(all: readonly History[], { checkMs, serverMs }: OutlierTimeout
     stallMs: Math.max(PROBE_AFTER_MS_MAX, 3 * meanMs),
     confirmMs: Math.max(CONFIRM_MS_MIN, checkMs, Math.min(serverMs, 3 * meanMs)),
     serverMs,
+    canVisitorsChoose,
   }
 }
 
@@ -247,8 +254,8 @@ function hangOf(
   // Without a witness, the probe may wait for a database, and would do so on any server.
   const witnessedAtMs = history.probing?.witnessedAtMs
   const isEjected = mayEject && witnessedAtMs !== undefined
-  const isWitnessed = isEjected && nowMs - witnessedAtMs >= WITNESS_MS
-  return { cause: 'hung', isEjected, isConfirmed: isWitnessed || silentMs >= limits.serverMs }
+  const isConfirmed = isEjected ? nowMs - witnessedAtMs >= WITNESS_MS : silentMs >= limits.serverMs
+  return { cause: 'hung', isEjected, isConfirmed }
 }
 
 function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
@@ -263,7 +270,7 @@ function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
 function ejectionOf(
   history: History,
   peerCount: number,
-  { stallMs }: Limits,
+  { stallMs, canVisitorsChoose }: Limits,
   nowMs: number,
 ): History['ejection'] {
   const { errors, silence, excused } = history
@@ -278,7 +285,8 @@ function ejectionOf(
   if (nowMs - history.lastEjectedMs > RETRY_MS) history.ejections = 0
   const forMs = Math.min(EJECTION_MS_MAX, EJECTION_MS_MIN * 2 ** history.ejections)
   history.ejections++
-  history.ejectionsWithoutGood++
+  // A visitor who leaves before each answer makes his server look stalled.
+  if (isFailing || !canVisitorsChoose) history.ejectionsWithoutGood++
   history.didProbeFail = false
   return { cause: isFailing ? 'failing' : 'hung', sinceMs: nowMs, untilMs: nowMs + forMs }
 }
@@ -291,6 +299,12 @@ function hasServedItsTime(history: History, nowMs: number): boolean {
 /** True if the server's probe gets an error, and that of a peer does not. */
 function failsAlone({ didProbeFail, ejection }: History): boolean {
   return didProbeFail && ejection?.witnessedAtMs !== undefined
+}
+
+/** A good answer outweighs any errors that a visitor may have asked for. Only the probe is Muster's own evidence. */
+function acquit(history: History, nowMs: number): void {
+  history.errors = undefined
+  if (history.ejection !== undefined && !failsAlone(history)) endEjection(history, nowMs)
 }
 
 /** The next ejection needs new evidence. */

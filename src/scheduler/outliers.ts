@@ -95,7 +95,10 @@ function namedInstances({ serf, supervisor }: OutlierDeps): ServiceStatus[] {
     )
 }
 
-async function replaceIfConfirmed({ state, instance, endpoint }: ServiceStatus, deps: OutlierDeps) {
+async function replaceIfConfirmed(
+  { state, spec, instance, endpoint }: ServiceStatus,
+  deps: OutlierDeps,
+) {
   const { serf, peers, supervisor } = deps
   if (state !== 'ready' || instance === undefined || endpoint === undefined) return
   const { pool, port } = endpoint
@@ -105,8 +108,9 @@ async function replaceIfConfirmed({ state, instance, endpoint }: ServiceStatus, 
   // If no other server does better, the cause may be a database. Then the process still answers its `ready` page.
   if (!isEjected && (await supervisor.answersReadyProbe(instance.id))) return
   // A server that is not ejected has been silent for `timeouts.server`, so nobody gains by a drain.
+  // Any member can give an opinion, so it cannot shorten the drain of an instance that answers.
   supervisor.replace(instance.id, {
     code: cause,
-    drainMs: isEjected ? Math.min(timeoutMs, DRAIN_MS_MAX) : 0,
+    drainMs: isEjected ? Math.max(spec.stop.drain, Math.min(timeoutMs, DRAIN_MS_MAX)) : 0,
   })
 }

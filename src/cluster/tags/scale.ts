@@ -87,13 +87,23 @@ export function unreadyPoolsIn(tags: Tags): string[] {
   return poolsIn(tags).filter(pool => tags[poolTag(pool)] === '' && !isIdle(pool))
 }
 
-/** Maps each pool to the `concurrency` of its service. If hosts differ, the highest counts, so that no worker idles. */
+/**
+ * Maps each pool to the `concurrency` of its service. If hosts differ, the highest counts, and a host of the pool that
+ * declares none lifts the limit. So no member can throttle the servers of another.
+ */
 export function concurrenciesIn(members: readonly SerfMember[]): Map<string, number> {
   const found = new Map<string, number>()
-  for (const { status, tags } of members)
-    for (const { pool, concurrency } of status === 'left' ? [] : sharesIn(tags).values())
-      if (pool !== undefined && concurrency > (found.get(pool) ?? 0)) found.set(pool, concurrency)
-  return found
+  for (const { tags } of members.filter(({ status }) => status === 'alive')) {
+    const shares = [...sharesIn(tags).values()]
+    for (const pool of poolsIn(tags)) {
+      const declared = Math.max(
+        0,
+        ...shares.map(share => (share.pool === pool ? share.concurrency : 0)),
+      )
+      found.set(pool, Math.max(found.get(pool) ?? 0, declared || Number.POSITIVE_INFINITY))
+    }
+  }
+  return new Map([...found].filter(([, concurrency]) => Number.isFinite(concurrency)))
 }
 
 function readShare(service: string, value: string): Share | undefined {

@@ -4,22 +4,31 @@ import { parseStructure } from '../file/config-structure.ts'
 import { ConnectionLimits, type ServerTraffic } from './connection-limits.ts'
 
 /** A pool with one server. `second` lets a second of its traffic pass, and returns its limit in HAProxy. */
-function poolWith({
-  concurrency = 0,
-  max_connections = null as number | null,
-  line = 'timeout queue 30s',
-}) {
+function poolWith(
+  { concurrency = 0, max_connections = null as number | null, line = 'timeout queue 30s' },
+  limits = new ConnectionLimits(),
+) {
   const file = parseStructure(
     `backend web\n${line}\nserver slot1 10.0.0.2:80\nserver door unix@/door maxconn 9`,
   )
-  const limits = new ConnectionLimits()
   if (concurrency > 0) limits.concurrencies = new Map([['web', concurrency]])
   const settings = { web: { mode: 'http', max_connections } } as const
   let limit: number | undefined
-  return (given: Partial<ServerTraffic> & { long?: number; maxconn?: number }, queued = 0) => {
-    const { requests = 0, open = 0, long = 0, maxconn } = given
-    const backends = [{ backend: 'web', server: 'slot1', requests, open, long, maxconn }]
-    const idle = { answers: 0, errors: 0, broken: 0, retries: 0, meanMs: 200 }
+  return (
+    given: Partial<ServerTraffic> & { long?: number; uploads?: number; maxconn?: number },
+    queued = 0,
+  ) => {
+    const { requests = 0, open = 0, long = 0, uploads = 0, maxconn } = given
+    const backends = [{ backend: 'web', server: 'slot1', open, long, uploads, maxconn }]
+    const idle = {
+      answers: 0,
+      errors: 0,
+      broken: 0,
+      retries: 0,
+      downs: 0,
+      clientAborts: 0,
+      meanMs: 200,
+    }
     const server = { pool: 'web', address: '10.0.0.2:80', requests, open, backends, ...idle, ...given }
     limits.sample({ spanMs: 1_000, servers: [server], pools: new Map([['web', { queued }]]) }, settings)
     for (const command of limits.commands(1, file, settings))
@@ -41,24 +50,50 @@ test('a server with slots keeps its limit in an overload, and WebSockets do not 
   expect(second(FULL)).toBe(2)
 })
 
-test("slow uploads that block all slots raise the limit, but not an operator's max_connections", () => {
-  const limits = [{ concurrency: 2 }, { max_connections: 2 }].map(poolWith).map(second => {
-    second(FULL)
-    return second({ open: 2 }, 5)
-  })
-  expect(limits).toEqual([6, 2])
+test('unfinished uploads and idle streams take no slot, and open no further ones', () => {
+  const second = poolWith({ max_connections: 2 })
+  expect(second({ requests: 3, open: 30, long: 10, uploads: 20 })).toBeGreaterThanOrEqual(32)
+  expect(second({ ...FULL, open: 32, long: 10, uploads: 20 }, 50)).toBe(32)
 })
+
+const OVERFLOW = { ...FULL, open: 40, retries: 20, downs: 1 }
 
 test('a server whose backlog overflows gets a limit, until no request has waited for 10 s', () => {
   const second = poolWith({})
-  expect(second({ ...FULL, open: 40, retries: 20 })).toBe(5)
-  expect(second({ ...FULL, open: 5 }, 30)).toBe(5)
+  expect(second(OVERFLOW)).toBe(5)
   const afterSurge = Array.from({ length: 10 }, () => second(FULL))
   expect(afterSurge.slice(-2)).toEqual([5, HIGH_MAXCONN])
 })
 
+test('that limit rises while requests wait, as long as it brings more answers', () => {
+  const second = poolWith({})
+  second(OVERFLOW)
+  expect([10, 14, 18, 18, 18].map(answers => second({ ...FULL, answers }, 30))).toEqual([
+    7, 9, 12, 12, 12,
+  ])
+})
+
+test('requests that are sent again because the application has closed their connection set no limit', () => {
+  expect(poolWith({})({ ...OVERFLOW, downs: 0 })).toBeUndefined()
+})
+
+test('a queue whose visitors leave before their answer serves the newest first, until it is empty', () => {
+  const limits = new ConnectionLimits()
+  const second = poolWith({ concurrency: 2 }, limits)
+  const isLifo = (clientAborts: number, queued: number) => {
+    second({ ...FULL, clientAborts }, queued)
+    return limits.lifoPools.includes('web')
+  }
+  expect([isLifo(1, 90), isLifo(20, 90), isLifo(0, 90), isLifo(20, 0)]).toEqual([
+    false,
+    true,
+    true,
+    false,
+  ])
+})
+
 test('a server that has died gets no limit', () => {
-  expect(poolWith({})({ answers: 10, retries: 20 })).toBeUndefined()
+  expect(poolWith({})({ answers: 10, retries: 20, downs: 1 })).toBeUndefined()
 })
 
 test('a limit that a former agent has set for a surge does not stay', () => {

@@ -1,3 +1,4 @@
+import { groupBy, sumOf } from '../../base/index.ts'
 import { isBusy, poolOf, type Traffic } from '../../pool/index.ts'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
@@ -10,13 +11,16 @@ export interface ServerTraffic extends Traffic {
   /** `ip:port` */
   readonly address: string
   readonly retries: number
-  /** Its servers in HAProxy. `long`: the part of `open` that waits for no answer, such as WebSockets and downloads. */
+  readonly clientAborts: number
+  /** How often failed checks or connections have taken the server out. */
+  readonly downs: number
+  /** Its servers in HAProxy. `long` and `uploads` are the parts of `open` that wait for no answer. */
   readonly backends: readonly {
     readonly backend: string
     readonly server: string
-    readonly requests: number
     readonly open: number
     readonly long: number
+    readonly uploads: number
     readonly maxconn?: number | undefined
   }[]
 }
@@ -31,18 +35,16 @@ export interface TrafficSample {
 
 /** The sessions of a server in HAProxy that probably keep none of the application's workers. */
 interface Unworked {
-  readonly long: number
-  /** Sessions that were found blocking all slots, such as slow uploads. */
-  readonly stuck: number
-  /** The time for which the server has been full, and has begun no request. */
-  readonly fullMs: number
-  /** Waiting requests that are let in at once, because all sessions are long. */
-  readonly admitted: number
+  readonly count: number
+  /** Room for those that come until the next sample. */
+  readonly expected: number
 }
 
 /** The limit of a server whose backlog of connections has overflowed. */
 interface Overflow {
   readonly slots: number
+  /** The most answers a second under this limit. */
+  readonly bestRate: number
   readonly ageMs: number
   /** The time for which no request has waited. */
   readonly calmMs: number
@@ -52,6 +54,8 @@ type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
 
 /** So many failed connections take a server out (`error-limit`). */
 const LATE_CONNECTIONS_MIN = 3
+/** Fewer visitors who leave in a sample say nothing about the queue. */
+const ABORTS_MIN = 3
 /** An overflow ends when no request has waited for this long. */
 const OVERFLOW_CALM_MS = 10_000
 /** An overflow also ends after this time, because its limit may be outdated. */
@@ -66,10 +70,16 @@ const OVERFLOW_MS_MAX = 120_000
  *
  * A server without slots has no limit, until its backlog of connections overflows. The kernel then drops new ones,
  * so HAProxy would take the server for dead, and the others after it.
+ *
+ * If a queue is longer than the patience of visitors, each of them leaves just when his turn has come. The servers then
+ * work for nobody, and each abort frees a slot that is still busy. So such a queue serves the newest request first,
+ * until it is empty. This is "adaptive LIFO" (Maurer, Fail at Scale, 2015).
  */
 export class ConnectionLimits {
   /** Maps a pool to the `concurrency` of its service. */
   concurrencies: ReadonlyMap<string, number> = new Map()
+  /** The pools whose queue must serve the newest request first. */
+  lifoPools: readonly string[] = []
   /** By `backend/server`. */
   #unworked = new Map<string, Unworked>()
   #overflows = new Map<string, Overflow>()
@@ -87,26 +97,29 @@ export class ConnectionLimits {
     this.#overflows = new Map()
     const sentBefore = this.#sent.size
     for (const traffic of servers) {
-      const { pool, meanMs, backends } = traffic
+      const { pool, backends } = traffic
       if (settings[pool]?.mode !== 'http') continue
       const queued = pools.get(pool)?.queued ?? 0
-      for (const { backend, server, requests, open, long, maxconn = HIGH_MAXCONN } of backends) {
+      for (const { backend, server, open, long, uploads, maxconn = HIGH_MAXCONN } of backends) {
         const key = `${backend}/${server}`
         // A former agent may have left a limit.
         if (maxconn < HIGH_MAXCONN && !this.#sent.has(key)) this.#sent.set(key, maxconn)
         const overflow = overflowAfter(overflows.get(key), traffic, queued, spanMs)
         if (overflow !== undefined) this.#overflows.set(key, overflow)
         if (this.#slotsOf(key, settings[pool]) === undefined) continue
-        const last = unworked.get(key)
-        const isFull = queued > 0 && open >= (this.#sent.get(key) ?? Number.POSITIVE_INFINITY)
-        const fullMs = isFull && requests === 0 ? (last?.fullMs ?? 0) + spanMs : 0
-        // An operator's own `max_connections` also holds for requests that take long.
-        const mayStick = settings[pool].max_connections === null && overflow?.ageMs !== 0
-        const stuck = mayStick && fullMs > 2 * meanMs ? open : Math.min(open, last?.stuck ?? 0)
-        this.#unworked.set(key, { long, stuck, fullMs, admitted: isFull && long >= open ? queued : 0 })
+        const count = Math.min(open, long + uploads)
+        const growth = Math.max(0, count - (unworked.get(key)?.count ?? 0))
+        // If no session has a worker, those that wait are probably like them.
+        const isBlocked = count >= (this.#sent.get(key) ?? Number.POSITIVE_INFINITY)
+        this.#unworked.set(key, { count, expected: growth + (isBlocked ? queued : 0) })
       }
     }
-    const hasUnworked = [...this.#unworked.values()].some(({ long, stuck }) => long + stuck > 0)
+    this.lifoPools = [...groupBy(servers, ({ pool }) => pool)].flatMap(([pool, all]) => {
+      const isDeserted = sumOf(all, 'clientAborts') >= Math.max(ABORTS_MIN, sumOf(all, 'answers'))
+      const hasQueue = (pools.get(pool)?.queued ?? 0) > 0
+      return hasQueue && (isDeserted || this.lifoPools.includes(pool)) ? pool : []
+    })
+    const hasUnworked = [...this.#unworked.values()].some(({ count }) => count > 0)
     return hasUnworked || this.#overflows.size > 0 || this.#sent.size > sentBefore
   }
 
@@ -128,9 +141,8 @@ export class ConnectionLimits {
     for (const server of serversToLimit(loaded, settings)) {
       const slots = this.#slotsOf(server, settings[poolOf(server)])
       if (slots === undefined && !this.#sent.has(server)) continue
-      const { long = 0, stuck = 0, admitted = 0 } = this.#unworked.get(server) ?? {}
-      // Twice, because more of them come until the next sample.
-      const to = Math.min(HIGH_MAXCONN, (slots ?? HIGH_MAXCONN) + 2 * Math.max(long, stuck) + admitted)
+      const { count = 0, expected = 0 } = this.#unworked.get(server) ?? {}
+      const to = Math.min(HIGH_MAXCONN, (slots ?? HIGH_MAXCONN) + count + expected)
       if (this.#sent.get(server) !== to) commands.push({ kind: 'maxconn', server, to })
       this.#sent.set(server, to)
     }
@@ -179,20 +191,28 @@ function serversToLimit(
   })
 }
 
-/** A busy server whose connections are late, although it answers, has a full backlog. */
+/**
+ * A busy server that failed connections have taken out, although it answers, has a full backlog. Its first limit is
+ * an estimate. So it rises while requests wait, as long as that brings more answers.
+ */
 function overflowAfter(
   before: Overflow | undefined,
   traffic: ServerTraffic,
   queued: number,
   spanMs: number,
 ): Overflow | undefined {
-  const { retries, answers, meanMs } = traffic
-  if (retries >= LATE_CONNECTIONS_MIN && isBusy(traffic)) {
+  const { downs, retries, answers, meanMs } = traffic
+  if (downs > 0 && retries >= LATE_CONNECTIONS_MIN && isBusy(traffic)) {
     const working = (answers * meanMs) / spanMs // Little's law
     const slots = Math.min(1.5 * working + 2, 0.75 * (before?.slots ?? Number.POSITIVE_INFINITY))
-    return { slots: Math.ceil(slots), ageMs: 0, calmMs: 0 }
+    return { slots: Math.ceil(slots), bestRate: before?.bestRate ?? 0, ageMs: 0, calmMs: 0 }
   }
   if (before === undefined) return undefined
   const [ageMs, calmMs] = [before.ageMs + spanMs, queued > 0 ? 0 : before.calmMs + spanMs]
-  return calmMs < OVERFLOW_CALM_MS && ageMs < OVERFLOW_MS_MAX ? { ...before, ageMs, calmMs } : undefined
+  if (calmMs >= OVERFLOW_CALM_MS || ageMs >= OVERFLOW_MS_MAX) return undefined
+  const rate = (answers * 1_000) / spanMs
+  // Without any answer, long polls may hold all slots.
+  const mayRise = queued > 0 && (rate === 0 || rate > 1.1 * before.bestRate)
+  const next = mayRise && { slots: Math.ceil(1.25 * before.slots), bestRate: rate }
+  return { ...before, ...next, ageMs, calmMs }
 }

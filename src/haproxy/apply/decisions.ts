@@ -29,7 +29,7 @@ import {
   ServerTable,
   type WantedServer,
 } from '../../pool/index.ts'
-import { livenessProbeOf, probeTargetOf } from '../config/config.ts'
+import { hashes, livenessProbeOf, probeTargetOf } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
 import { backendOf, serverLines } from '../file/config-structure.ts'
 import type { Observation } from '../plan/change.ts'
@@ -346,10 +346,10 @@ export class Decisions {
 
 function guardedPoolOf(settings: PoolSettings | undefined): GuardedPool | undefined {
   if (settings?.outliers !== true) return undefined
-  const { mode, check, timeouts } = settings
-  return {
-    timeouts: mode === 'http' ? { checkMs: check.timeout, serverMs: timeouts.server } : undefined,
-  }
+  const { mode, check, timeouts, sticky } = settings
+  const canVisitorsChoose = sticky !== null || hashes(settings)
+  const outliers = { checkMs: check.timeout, serverMs: timeouts.server, canVisitorsChoose }
+  return { outliers: mode === 'http' ? outliers : undefined }
 }
 
 function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {

@@ -146,6 +146,7 @@ export class Reconciler {
   /** Takes the traffic of the last second. @returns true if a pass should follow at once */
   sample(sample: TrafficSample): boolean {
     const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
+    this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined) // the next sample tries again
     return this.decisions.sample(sample, this.#lastObserved?.servers) || hasNewLimits
   }
 

@@ -99,6 +99,11 @@ export function livenessProbeOf({ check }: PoolSettings, { ip, port }: Address):
   return { kind: 'http', ip, port, path, ...(check.host !== null && { host: check.host }) }
 }
 
+/** True if `balance` chooses the server by a hash. */
+export function hashes({ balance }: PoolSettings): boolean {
+  return /^(?:source|uri|url_param|hdr|hash|rdp-cookie)/.test(balance)
+}
+
 /** Returns how long HAProxy waits for the answer to a check. Outlier detection tells a busy server from a hung one. */
 export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number {
   return mode === 'http' && outliers ? Math.max(check.timeout, LATE_CHECK_MS) : check.timeout

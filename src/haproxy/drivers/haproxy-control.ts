@@ -5,7 +5,7 @@ import type { ObservedServer } from '../../pool/index.ts'
 import { BindError, RuntimeSocketError } from '../config/errors.ts'
 import { type Attachment, type Attachments, parseShown, type Reference } from '../file/attachments.ts'
 import { bindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
-import { startingCommand } from '../file/lua.ts'
+import { markCommand, type PoolMark } from '../file/lua.ts'
 import {
   assertSuccess,
   type Command,
@@ -135,10 +135,10 @@ export class HaproxyControl {
     })
   }
 
-  /** Tells the current worker that a server of these pools is starting. Can be called at any time. @throws RuntimeSocketError */
-  async markStarting(pools: readonly string[]): Promise<void> {
+  /** Marks these pools in the current worker. Can be called at any time. @throws RuntimeSocketError */
+  async markPools(mark: PoolMark, pools: readonly string[]): Promise<void> {
     if (pools.length === 0) return
-    const lines = ['experimental-mode on', ...pools.map(startingCommand)] // version 2.6 needs it for `set var`
+    const lines = ['experimental-mode on', ...pools.map(pool => markCommand(mark, pool))] // version 2.6 needs it for `set var`
     await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 

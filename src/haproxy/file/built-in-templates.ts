@@ -251,6 +251,9 @@ const HAS_UNKNOWN_LENGTH =
  *
  * HAProxy itself answers `Expect: 100-continue` while it waits for a body. The server's 100 would end
  * `muster_watch` too early.
+ *
+ * The queue is sorted by arrival plus offset. An offset that falls twice as fast as the time rises reverses it.
+ * HAProxy allows at most 524 s, so it begins again every 200 s.
  */
 const REQUEST_RULES = `
     acl muster.stream req.hdr(accept) -i -m beg text/event-stream
@@ -267,6 +270,7 @@ const REQUEST_RULES = `
     http-request set-timeout server be_tunnel_timeout if muster.stream
     http-request wait-for-body time 60s unless muster.upload
     http-request wait-for-body time 60s at-least 1 if muster.upload { req.hdr(expect) -m found }
+    http-request set-priority-offset date(0,ms),mod(200000),mul(-2) if { date,sub({{lifoVariable}}) -m int lt 0 }
 {{#if settings.error_page}}
     http-error status 503 content-type "text/html; charset=utf-8" file {{settings.error_page}} hdr Retry-After 1 hdr Cache-Control no-store
 {{/if}}`

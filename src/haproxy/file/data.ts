@@ -17,10 +17,11 @@ import {
   retriesOf,
   retryOnOf,
   socketPaths,
+  hashes,
 } from '../config/config.ts'
 import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import { ACCESS_LOG_FORMAT } from './access-log.ts'
-import { luaLines, watchLines } from './lua.ts'
+import { luaLines, markVariable, watchLines } from './lua.ts'
 import { peersLines } from './peers.ts'
 import { forwardedLines, limitLines, streamLimitLines, TABLE_LINES, targetLines } from './visitors.ts'
 
@@ -236,6 +237,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     balance: pool.balance,
     /** True if `balance` chooses the server by a hash. */
     hashes: hashes(pool),
+    /** HAProxy's variable with the time until which the queue serves the newest request first. */
+    lifoVariable: markVariable('lifo', name),
     checkPath: check.http,
     checkHost: check.host,
     checkExpect: check.expect,
@@ -375,10 +378,6 @@ function slotsData(
     const server = occupant === undefined ? undefined : byEndpoint.get(occupant)
     return serverData(`slot${number}`, ids?.get(number) ?? firstId + number, server ?? freeSlot(number))
   })
-}
-
-function hashes({ balance }: PoolSettings): boolean {
-  return /^(?:source|uri|url_param|hdr|hash|rdp-cookie)/.test(balance)
 }
 
 /** No pool has so many slots. */

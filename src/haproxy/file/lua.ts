@@ -32,11 +32,19 @@ export function watchLines(repeatsMax: number): string[] {
 }
 
 /**
- * Returns the command that lets the uploads of a pool wait on in `muster_wait`, because a server is starting.
- * It holds for 5 s, so a killed agent leaves no request waiting.
+ * A state of a pool that the agent tells HAProxy. `starting`: a server is starting, so uploads wait on in `muster_wait`.
+ * `lifo`: the queue serves the newest request first.
  */
-export function startingCommand(pool: string): string {
-  return `set var proc.muster_starting.${pool.replaceAll(/\W/g, '_')} date(5)`
+export type PoolMark = 'starting' | 'lifo'
+
+/** Returns HAProxy's variable with the time at which a mark ends. */
+export function markVariable(mark: PoolMark, pool: string): string {
+  return `proc.muster_${mark}.${pool.replaceAll(/\W/g, '_')}`
+}
+
+/** Returns the command that marks a pool. The mark holds for 5 s, so a killed agent leaves none behind. */
+export function markCommand(mark: PoolMark, pool: string): string {
+  return `set var ${markVariable(mark, pool)} date(5)`
 }
 
 /** Tells whether a line of HAProxy 2.6 only says that it has refused to yield after a reset. See below. */

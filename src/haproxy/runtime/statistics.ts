@@ -122,6 +122,8 @@ function serverCountersOf(row: StatRow) {
     connectErrors: count('econ'),
     // A request that is sent again to another server after a bad answer counts as both.
     retries: Math.max(count('wretr'), count('wredis')),
+    clientAborts: count('cli_abrt'),
+    downs: count('chkdown'),
     meanMs: count('rtime'),
   }
 }
@@ -132,16 +134,20 @@ function answersIn(row: StatRow): number {
   return ANSWER_COLUMNS.reduce((sum, column) => sum + numberIn(row(column)), 0)
 }
 
-/** The sessions of a server that wait for no answer any more. No counter has them. */
+/** The sessions of a server that wait for no answer. No counter has them. */
 export interface LongSessions {
   /** WebSockets, for example. */
   readonly tunnels: number
   /** Answers that have begun, such as event streams and downloads. */
   readonly streams: number
+  /** Requests that the client has not sent to their end. */
+  readonly uploads: number
 }
 
 /** HAProxy's analyser `AN_RES_HTTP_XFER_BODY`. It runs from the headers of an answer to its end. */
 const FORWARDS_BODY = 0x400_0000
+/** The flags for the end of a request: `CF_EOI` of its channel in version 2.6, later `SC_FL_EOI` of the client's side. */
+const REQUEST_END = { channel: 0x4000_0000, client: 0x2 }
 
 /**
  * Counts the long sessions of each `backend/server` in the answer to `show sess`. In a tunnel, HAProxy analyses
@@ -150,13 +156,18 @@ const FORWARDS_BODY = 0x400_0000
 export function parseLongSessions(sessions: string): Map<string, LongSessions> {
   const found = new Map<string, LongSessions>()
   const lines = sessions.matchAll(
-    / be=(\S+) srv=(\S+) .* rq\[[^\]]*an=(\w+)h[^\]]*\] rp\[[^\]]*an=(\w+)h/g,
+    / be=(\S+) srv=(\S+) .* rq\[f=(\w+)h[^\]]*an=(\w+)h[^\]]*\] rp\[[^\]]*an=(\w+)h[^\]]*\] \w+=\[\d+,(\w+)h/g,
   )
-  for (const [, backend, server, request, answer = ''] of lines) {
-    const { tunnels = 0, streams = 0 } = found.get(`${backend}/${server}`) ?? {}
+  const has = (hex = '', flag = 0) => (Number.parseInt(hex, 16) & flag) !== 0
+  for (const [, backend, server, channel, request, answer, client] of lines) {
+    const { tunnels = 0, streams = 0, uploads = 0 } = found.get(`${backend}/${server}`) ?? {}
+    const isTunnel = request === '00' && answer === '00'
+    const isStream = has(answer, FORWARDS_BODY)
+    const isSent = has(channel, REQUEST_END.channel) || has(client, REQUEST_END.client)
     found.set(`${backend}/${server}`, {
-      tunnels: tunnels + Number(request === '00' && answer === '00'),
-      streams: streams + Number((Number.parseInt(answer, 16) & FORWARDS_BODY) !== 0),
+      tunnels: tunnels + Number(isTunnel),
+      streams: streams + Number(isStream),
+      uploads: uploads + Number(!isTunnel && !isStream && !isSent),
     })
   }
   return found

@@ -341,12 +341,12 @@ export class Supervisor implements AsyncDisposable {
     return true
   }
 
-  /** True if the instance answers its page `ready.http` now, with any status. An open port is no answer. */
+  /** True if the instance answers its page `ready.http`, or else `/`, now, with any status. An open port is no answer. */
   async answersReadyProbe(instanceId: string): Promise<boolean> {
     const target = this.#withInstance(instanceId)?.readinessTarget
-    if (target?.kind !== 'http') return false
+    if (target === undefined) return false
     const options = { timeoutMs: ANSWER_MS, clock: this.#deps.clock, signal: this.#ended.signal }
-    return (await probe(target, options)).code !== undefined
+    return (await probe({ path: '/', ...target, kind: 'http' }, options)).code !== undefined
   }
 
   /**
