@@ -17,7 +17,7 @@ test('replicas that leak alike are replaced, and that costs no request', async (
   const balancer = tier.balancer({}, {}, { tcp: true })
   const hosts = [2, 3].map(host => {
     const usual = { command: [process.execPath, '-e', APP], env: { HOST: tier.ip(host) }, pool: 'web' }
-    const services = { web: { ...usual, port: 'auto', scale: 2, mem_limit: '110m' } }
+    const services = { web: { ...usual, port: 'auto', scale: 2, mem_limit: '80m' } }
     return tier.muster(`host-${host}`, host, { cluster: { join: [tier.gossip(1)] }, services })
   })
   await eventually(

@@ -1,8 +1,8 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { cpus, tmpdir, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { readCpu, readMemory } from './usage.ts'
+import { memoryBytesOf, readCpu, readMemory } from './usage.ts'
 
 function cgroupWith(limits: Record<string, string>): string {
   const folder = mkdtempSync(join(tmpdir(), 'muster-cgroup-'))
@@ -27,4 +27,15 @@ test('a container without limits shows its host', () => {
   const cgroup = cgroupWith({ 'cpu.max': 'max 100000', 'memory.max': 'max' })
   expect(readCpu(cgroup).cores).toBe(cpus().length)
   expect(readMemory(cgroup).totalBytes).toBe(totalmem())
+})
+
+test('mapped files do not count as memory, and shared pages count once', () => {
+  const proc = cgroupWith({})
+  for (const pid of [1, 2, 3, 4]) {
+    mkdirSync(`${proc}/${pid}`)
+    writeFileSync(`${proc}/${pid}/status`, 'VmRSS: 930\nRssAnon: 10\nRssFile: 900\nRssShmem: 20')
+    if (pid > 2)
+      writeFileSync(`${proc}/${pid}/smaps_rollup`, 'Pss_Anon: 7\nPss_File: 450\nPss_Shmem: 10')
+  }
+  expect([[1], [1, 2], [3, 4]].map(pids => memoryBytesOf(pids, proc) / 1024)).toEqual([30, 40, 34])
 })

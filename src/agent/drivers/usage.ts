@@ -44,16 +44,15 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
   return processes
 }
 
-/** Workers usually map the same program and libraries, so these count once. So does what they share since their fork. */
-export function memoryBytesOf(pids: readonly number[], { withFiles = true } = {}): number {
+/** Counts anonymous and shared memory, and each page once. Mapped files do not count, because the kernel can drop them. */
+export function memoryBytesOf(pids: readonly number[], proc = '/proc'): number {
   let [ownKb, sharedKb] = [0, 0]
   for (const pid of pids) {
-    const status = readText(`/proc/${pid}/status`)
-    const anonymousKb = numberIn(status, 'RssAnon:') ?? 0
-    const rollup = pids.length > 1 ? readText(`/proc/${pid}/smaps_rollup`) : '' // slow for large processes
-    ownKb += numberIn(rollup, 'Pss_Anon:') ?? anonymousKb
-    const ignoredKb = withFiles ? 0 : (numberIn(status, 'RssFile:') ?? 0)
-    sharedKb = Math.max(sharedKb, (numberIn(status, 'VmRSS:') ?? 0) - anonymousKb - ignoredKb)
+    const status = readText(`${proc}/${pid}/status`)
+    const rollup = pids.length > 1 ? readText(`${proc}/${pid}/smaps_rollup`) : '' // slow for large processes
+    const partKb = numberIn(rollup, 'Pss_Shmem:')
+    ownKb += (numberIn(rollup, 'Pss_Anon:') ?? numberIn(status, 'RssAnon:') ?? 0) + (partKb ?? 0)
+    if (partKb === undefined) sharedKb = Math.max(sharedKb, numberIn(status, 'RssShmem:') ?? 0)
   }
   return (ownKb + sharedKb) * 1024
 }

@@ -108,8 +108,7 @@ export async function measureMemory(
   const processes = await readProcesses(services.some(({ spec }) => spec.image !== undefined))
   return services.flatMap(service => {
     const pids = processesOf(subjectOf(service), { processes }).map(({ pid }) => pid)
-    // Mapped files can fill a container up to its limit. The kernel drops them, and kills nobody.
-    const bytes = memoryBytesOf(pids, { withFiles: service.spec.image === undefined })
+    const bytes = memoryBytesOf(pids)
     return service.instance === undefined ? [] : { instanceId: service.instance.id, bytes }
   })
 }
