@@ -1,14 +1,19 @@
 import { parseEnv } from 'node:util'
 
-/** Matches `NAME=a#b`. Only a `#` after a space begins a comment, as in shells and Compose. */
-const VALUE_WITH_HASH =
-  /^[ \t]*(?:export[ \t]+)?(\w+)=((?!["'`])[^#\r\n]*?(?<![ \t])#.*?)(?:[ \t]+#.*)?[ \t]*$/gm
+/** Matches the beginning of a line whose value has no quotes. */
+const UNQUOTED = /^[ \t]*(?:export[ \t]+)?(\w+)=(?!["'`])/
+/** Only a `#` after a space begins a comment, as in shells and Compose. */
+const COMMENT = /[ \t]#/
 
-/** Reads the variables in a file such as `.env`. */
+/** Reads the variables in a file such as `.env`. The time is linear, because root reads the files of other users. */
 export function parseEnvFile(text: string): Record<string, string> {
   const variables = { ...parseEnv(text) } as Record<string, string>
   // Node.js ends a value at each `#`, which cuts secrets such as Django's.
-  for (const [, name = '', value = ''] of text.matchAll(VALUE_WITH_HASH))
-    if (variables[name] === value.split('#', 1)[0]) variables[name] = value
+  for (const line of text.split(/[\r\n]/)) {
+    const [start, name] = UNQUOTED.exec(line) ?? []
+    if (start === undefined || name === undefined) continue
+    const [value = ''] = line.slice(start.length).split(COMMENT, 1)
+    if (variables[name] === value.split('#', 1)[0]) variables[name] = value.trimEnd()
+  }
   return variables
 }
