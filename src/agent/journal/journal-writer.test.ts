@@ -133,16 +133,17 @@ test('the journal shows whether an agent was stopped, handed over, was killed or
   ])
 })
 
-test('the journal has each new state of a service, and one record for an adopted service', async () => {
+test('the journal has each new state of an instance, and one record for an adopted service', async () => {
   const writer = await started()
   let tell: (status: ServiceStatus) => void = () => undefined
-  const web = { name: 'web', state: 'ready', pid: 12, adopted: true } as ServiceStatus
+  const web = { key: 'web', name: 'web', state: 'ready', pid: 12, adopted: true } as ServiceStatus
   const listening = (listener: typeof tell) => {
     tell = listener
     return () => undefined
   }
   const supervisor = { services: () => [web], onChange: listening }
   writer.followServices(supervisor as unknown as Supervisor, scope)
+  tell({ ...web, key: 'web.2', state: 'stopped', pid: undefined, adopted: false })
   tell({ ...web, lastLines: ['more output'] })
   tell({ ...web, state: 'backoff', pid: undefined, reason: { code: 'exited', status: 3 } })
   expect(await recordsOf(writer)).toMatchObject([
@@ -154,6 +155,7 @@ test('the journal has each new state of a service, and one record for an adopted
       pid: 12,
       reason: 'kept running while there was no agent',
     },
+    { kind: 'service', service: 'web', before: null, after: 'stopped' },
     { kind: 'service', service: 'web', before: 'ready', after: 'backoff', reason: 'exit status 3' },
   ])
 })

@@ -171,10 +171,10 @@ export class JournalWriter {
     })
   }
 
-  #recordService({ name, state, pid, reason, adopted }: ServiceStatus): void {
-    const before = this.#services.get(name) ?? null
+  #recordService({ key, name, state, pid, reason, adopted }: ServiceStatus): void {
+    const before = this.#services.get(key) ?? null
     if (before === state) return
-    this.#services.set(name, state)
+    this.#services.set(key, state)
     const isNewlyAdopted = adopted && before === null
     const why = reason ?? (isNewlyAdopted ? ({ code: 'service-adopted' } as const) : undefined)
     const reasons = why && reasonFields(why)

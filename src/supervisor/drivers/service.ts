@@ -31,6 +31,8 @@ import type { EndFile } from './end-file.ts'
 import { checkReadiness } from './readiness.ts'
 
 export interface ServiceStatus {
+  /** Tells apart two instances of one name, which run side by side during a replacement. */
+  readonly key: string
   readonly name: string
   readonly owner: Owner
   readonly state: ServiceState
@@ -185,6 +187,7 @@ export class Service implements ManagedService {
     const { owner, spec, isSurplus } = this
     const instance = this.#instance
     return {
+      key: this.key,
       name: spec.name,
       owner,
       state,
