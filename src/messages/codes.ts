@@ -69,7 +69,7 @@ export type CodedMessage =
   | { readonly code: 'replica-unreachable' }
   /** The service is ready, and its previous instance was not well. */
   | { readonly code: 'service-replaced'; readonly agoMs: number; readonly cause: ReplaceCause }
-  /** A new instance is near its `mem_limit` at once. */
+  /** A new instance is near its `mem_limit` at once, or with `lastedMs` soon. */
   | (MemoryUse & { readonly code: 'service-too-large' })
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }

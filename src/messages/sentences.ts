@@ -143,8 +143,10 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`was started again ${age(agoMs)} ago, after: ${failure}`,
   'service-replaced': ({ agoMs, cause }) =>
     say`was replaced ${age(agoMs)} ago${ifKnown`, because ${replaceCauseText(cause)}`}`,
-  'service-too-large': ({ bytes, limitBytes }) =>
-    say`uses ${size(bytes)} of memory, and was near or above its \`mem_limit\` of ${size(limitBytes)} right after its start. It is not replaced, because a new instance would need as much. Raise \`mem_limit\``,
+  'service-too-large': ({ bytes, limitBytes, lastedMs }) =>
+    lastedMs !== undefined
+      ? say`is replaced again and again. The last instance used ${size(bytes)} of memory after only ${age(lastedMs)}, and \`mem_limit\` is ${size(limitBytes)}. Raise \`mem_limit\`, or look for a leak`
+      : say`uses ${size(bytes)} of memory, and was near or above its \`mem_limit\` of ${size(limitBytes)} right after its start. It is not replaced unless it grows, because a new instance would need as much. Raise \`mem_limit\``,
   'service-changed': 'will be drained and restarted',
   'service-gone': 'not in the configuration any more; it will be drained and stopped',
 

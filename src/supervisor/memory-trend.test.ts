@@ -25,6 +25,17 @@ test('a new instance that is near its limit at once is too large until it shrink
   expect(verdicts(second => (second < 9 ? 95 : 50))).toEqual(['0 too-large', '9 fits'])
 })
 
+test('an instance that is too large is replaced if it grows after it has settled, or after a minute', () => {
+  expect(verdicts(second => 95 + Math.max(0, second - 20))).toEqual(['0 too-large', '45 near-limit'])
+  expect(verdicts(second => 100 + 2 * second)).toEqual(['0 too-large', '88 near-limit'])
+})
+
+test('an application that loads for long, and then needs much more than its limit, is not replaced', () => {
+  expect(verdicts(second => Math.min(900, 100 + 20 * second) + (second > 70 ? 90 : 0))).toEqual([
+    '0 too-large',
+  ])
+})
+
 test('an instance of an earlier agent is not new', () => {
   expect(verdicts(() => 95, true)).toEqual(['0 near-limit'])
 })

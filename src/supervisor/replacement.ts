@@ -3,12 +3,17 @@
 export interface MemoryUse {
   readonly bytes: number
   readonly limitBytes: number
+  /** Set if two replacements for memory have followed each other quickly: the time between them. */
+  readonly lastedMs?: number | undefined
 }
 
 /** `drainMs` is the longest wait for the instance's open requests, in place of `stop.drain`. */
 export type ReplaceCause =
   | (MemoryUse & { readonly code: 'memory-limit' })
   | { readonly code: 'hung' | 'failing'; readonly drainMs: number }
+
+/** Replacements for memory that follow each other within this time need an operator. */
+export const QUICK_MS = 600_000
 
 const PAUSE_MS_MIN = 30_000
 const PAUSE_MS_MAX = 1_800_000

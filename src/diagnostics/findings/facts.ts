@@ -91,7 +91,7 @@ export const SERVICE = row({
   errorLine: optional(text(), 0),
   /** For example `was replaced 3 s ago, because it hung`. */
   replacement: optional(text(), 0),
-  /** Says that the instance was near its `mem_limit` right after its start. */
+  /** Says that the instance was near its `mem_limit` right after its start, or that instances reach it again and again. */
   tooLarge: optional(text(), 0),
 })
 /** A service, as the agent of its host sees it. */

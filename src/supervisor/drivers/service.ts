@@ -15,7 +15,7 @@ import { LastOutput } from '../last-output.ts'
 import { patientStopOf, type Urgency } from '../patience.ts'
 import { MemoryTrend } from '../memory-trend.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
-import { isBroken, type MemoryUse, type ReplaceCause } from '../replacement.ts'
+import { isBroken, type MemoryUse, QUICK_MS, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import {
@@ -62,7 +62,7 @@ export interface ServiceStatus {
   readonly replaceCause?: ReplaceCause | undefined
   /** Why the previous instance was replaced, if it was not well. */
   readonly replaced?: ReplaceCause | undefined
-  /** Set if the instance was near its `mem_limit` right after its start, and still is. */
+  /** Set if the instance was near its `mem_limit` right after its start and still is, or if instances reach it again and again. */
   readonly tooLarge?: MemoryUse | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
@@ -205,7 +205,7 @@ export class Service implements ManagedService {
       difference: this.#difference,
       replaceCause: this.replaceCause,
       replaced: this.replaced,
-      tooLarge: this.#tooLarge,
+      tooLarge: state === 'ready' ? (this.#tooLarge ?? this.#repeatedUse) : undefined,
       spec,
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
@@ -223,6 +223,19 @@ export class Service implements ManagedService {
   /** True if the service has ended with success. Then a stop and a start of the agent do not repeat it. */
   get #isDone(): boolean {
     return this.state === 'ended' && this.#core.failure === undefined && this.#difference === undefined
+  }
+
+  /** The time since this instance has replaced one that was near its `mem_limit`, if that is short. */
+  get lastedMs(): number | undefined {
+    const ageMs = Math.max(0, this.#deps.clock.wallMs() - this.#since)
+    return this.replaced?.code === 'memory-limit' && ageMs < QUICK_MS ? ageMs : undefined
+  }
+
+  get #repeatedUse(): MemoryUse | undefined {
+    const { replaced } = this
+    if (replaced?.code !== 'memory-limit' || this.lastedMs === undefined) return undefined
+    const { bytes, limitBytes, lastedMs } = replaced
+    return lastedMs === undefined ? undefined : { bytes, limitBytes, lastedMs }
   }
 
   get isWaitingForTurn(): boolean {

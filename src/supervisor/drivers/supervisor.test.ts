@@ -1119,3 +1119,40 @@ test('an instance that a killed agent has left is removed, also a container with
   expect(supervisor.services()).toMatchObject([{ name: 'web', state: 'ready' }])
   engine.close()
 })
+
+/** Gets a free port, and has a limit of 100 bytes. */
+const limited = (more: Partial<ServiceSpec> = {}) => {
+  const script =
+    'net.createServer().listen(process.env.PORT, "127.0.0.1"); setTimeout(process.exit, 60000)'
+  return makeServiceSpec('web', ['node', '-e', script], {
+    hasAutoPort: true,
+    pool: 'web',
+    mem_limit: 100,
+    ...more,
+  })
+}
+
+test('a service says that it is too large when a second replacement for memory follows quickly', async () => {
+  let skippedMs = 0
+  const nowMs = () => systemClock.nowMs() + skippedMs
+  const wallMs = () => systemClock.wallMs() + skippedMs
+  const deps = { clock: { ...systemClock, nowMs, wallMs }, random: seededRandom(1), log: logOf({}) }
+  const supervisor = await startSupervisor(config(), deps)
+  supervisors.push(supervisor)
+  supervisor.setDrainer(drainerFrom(async () => undefined))
+  await supervisor.setServices('configuration', [limited()])
+  const leakAfter = async (ms: number) => {
+    const id = await readyInstance(supervisor, 'web')
+    supervisor.reportMemory(id, 10)
+    skippedMs += ms
+    supervisor.reportMemory(id, 95)
+    await readyInstance(supervisor, 'web', id)
+    await supervisor.waitUntil(() => supervisor.services().length === 1)
+    return supervisor.services()[0]?.tooLarge
+  }
+  expect(await leakAfter(20_000)).toBeUndefined()
+  expect(await leakAfter(700_000)).toBeUndefined()
+  expect(await leakAfter(20_000)).toEqual({ bytes: 95, limitBytes: 100, lastedMs: expect.any(Number) })
+  skippedMs += 700_000
+  expect(supervisor.services()[0]?.tooLarge).toBeUndefined()
+})

@@ -363,7 +363,7 @@ export class Supervisor implements AsyncDisposable {
     const service = this.#withInstance(instanceId)
     const limitBytes = service?.spec.mem_limit
     if (limitBytes !== undefined && service?.addMemorySample({ bytes, limitBytes }) === true)
-      this.replace(instanceId, { code: 'memory-limit', bytes, limitBytes })
+      this.replace(instanceId, { code: 'memory-limit', bytes, limitBytes, lastedMs: service.lastedMs })
   }
 
   /**
