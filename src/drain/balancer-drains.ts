@@ -68,7 +68,7 @@ const REFRESH_MS = 1_000
 const SYNC_PAUSE_MS_MAX = 30_000
 
 type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
-  Pick<ServiceDrainAnswer, 'quietMs'>
+  Pick<ServiceDrainAnswer, 'quietMs' | 'tunnels'>
 
 /**
  * Applies operators' drains on this balancer, saves them, and syncs them with other balancers.
@@ -240,7 +240,11 @@ export class BalancerDrains {
    * Reports whether a stopping service is in use.
    * @throws MusterError if HAProxy does not answer
    */
-  async #answerService({ phase, ...address }: ServiceDrainRequest): Promise<ServiceDrainAnswer> {
+  async #answerService({
+    phase,
+    withTunnels,
+    ...address
+  }: ServiceDrainRequest): Promise<ServiceDrainAnswer> {
     const matches = ({ ip, port }: PoolServer) => ip === address.ip && port === address.port
     const servers = this.#poolServers().filter(matches)
     // `matches` ignores the state, because the service may already be draining.
@@ -248,7 +252,7 @@ export class BalancerDrains {
     const { quietMs = STICKY_SESSION_MS, ...use } = await this.#serverUse(
       [formatAddress(address)],
       servers,
-      { phase, withAges: false },
+      { phase, withAges: false, withTunnels: withTunnels === true },
     )
     const isSticky = servers.some(({ pool }) => this.#balancer.isSticky(pool))
     // While new clients can come, 1 request counts as open, so that the service is not stopped.
@@ -256,6 +260,7 @@ export class BalancerDrains {
     return {
       sessions,
       hasStickyClients: use.hasStickyClients,
+      tunnels: use.getsNewClients ? undefined : use.tunnels,
       poolBelowMinimum,
       quietMs: isSticky ? Math.min(quietMs, STICKY_SESSION_MS) : undefined,
     }
@@ -265,7 +270,11 @@ export class BalancerDrains {
   async #serverUse(
     addresses: readonly string[],
     servers: readonly PoolServer[],
-    { phase, withAges }: Pick<ServiceDrainRequest, 'phase'> & { readonly withAges: boolean },
+    {
+      phase,
+      withAges,
+      withTunnels,
+    }: Pick<ServiceDrainRequest, 'phase' | 'withTunnels'> & { readonly withAges: boolean },
   ): Promise<ServerUse> {
     if (addresses.length === 0) return { sessions: 0, getsNewClients: false, hasStickyClients: false }
     const byAddress = await this.#balancer.countRequests(
@@ -274,6 +283,8 @@ export class BalancerDrains {
     )
     const usages = [...byAddress.values()]
     const ages = usages.flatMap(({ agesMs }) => agesMs)
+    const long = withTunnels === true ? await this.#balancer.longSessions() : undefined
+    const names = usages.flatMap(usage => [...usage.servers.keys()])
     // Clients of a sticky pool may still use their server in phase `drain`, but not in `out`.
     const allowsStickyClients = phase === 'drain'
     const allowedStates = allowsStickyClients ? ['drain', 'maint'] : ['maint']
@@ -284,6 +295,7 @@ export class BalancerDrains {
     }
     return {
       sessions: usages.reduce((sum, usage) => sum + usage.sessions, 0),
+      ...(long && { tunnels: names.reduce((sum, name) => sum + (long.get(name)?.tunnels ?? 0), 0) }),
       oldestMs: ages.length === 0 ? undefined : ages.reduce((a, b) => Math.max(a, b)),
       quietMs: usages[0]?.quietMs, // a service asks about one address
       getsNewClients:

@@ -120,6 +120,7 @@ class FakeBalancer implements BalancerForDrains {
   countRequests = async (endpoints: readonly string[]) =>
     new Map(endpoints.map(endpoint => [endpoint, this.left]))
   serverStatistics = async () => []
+  longSessions = async () => new Map([['web.unsafe/slot1', { tunnels: 2, streams: 1 }]])
   countFailed = async () => 0
   minServers = () => this.min
   readmit = () => undefined

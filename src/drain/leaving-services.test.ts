@@ -48,3 +48,30 @@ test('if the first balancer stays silent, the next one decides', async () => {
   const result = await waitForTurn(onlySecond, onlySecond, onlySecond, onlySecond)
   expect(result).toEqual({ asked: 4, waited: [] })
 })
+
+test('after stop.drain, an instance that is replaced for its memory waits for a request, but not for WebSockets or sticky clients', async () => {
+  const open = [3, 3, 3, 2]
+  const askBalancers = async (_: unknown, { phase }: { phase: string }) => {
+    const sessions = phase === 'drain' ? (open.shift() ?? 2) : 0
+    return new Map([['lb', { sessions, tunnels: 2, hasStickyClients: phase === 'drain' }]])
+  }
+  const serf = {
+    local: () => ({ name: 'web-1', ip: '10.0.0.5' }),
+    members: () => [{ name: 'lb', status: 'alive', tags: { role: 'balancer' } }],
+  }
+  const tags = { isDraining: () => true, drain: () => undefined, withdraw: () => undefined }
+  const deps = { clock: systemClock, log: silentLog, serf, tags, drainsEndAtMs: () => undefined }
+  const leaving = new LeavingServices({
+    ...deps,
+    peers: { askBalancers },
+    journal: { append: () => 0 },
+  } as never)
+  const { signal } = new AbortController()
+  const replaced = {
+    spec: { stop: { drain: 0 } },
+    replaceCause: { code: 'memory-limit' },
+    patience: signal,
+  }
+  await leaving.drain({ ...SERVICE, ...replaced } as never, signal)
+  expect(open).toEqual([])
+})

@@ -285,7 +285,10 @@ export class LeavingServices implements Drainer {
     }
   }
 
-  /** Waits for `drainMs`, and then on until `patience` aborts. */
+  /**
+   * Waits for `drainMs`, and then on until `patience` aborts. An instance that is replaced then waits only
+   * for requests. WebSockets and sticky clients would keep its memory for an hour.
+   */
   async #waitPatiently(
     service: ServiceStatus,
     request: ServiceDrainRequest,
@@ -294,16 +297,24 @@ export class LeavingServices implements Drainer {
     signal: AbortSignal,
   ): Promise<void> {
     const over = new AbortController()
+    const withTunnels = service.replaceCause !== undefined
+    let isLate = false
+    const endWithoutRequests = ({ usedBy, silent }: ServiceUse) => {
+      const hasRequests = [...usedBy.values()].some(({ sessions, tunnels = 0 }) => sessions > tunnels)
+      if (withTunnels && isLate && !hasRequests && silent.length === 0) over.abort()
+    }
     const timer = this.#deps.clock.after(drainMs, () => {
+      isLate = true
       if (patience.aborted) over.abort()
       else patience.addEventListener('abort', () => over.abort(), { once: true })
     })
     const waitMs = patientStopOf(service.spec, service.isUnasked === true).drain
     await this.#waitUntilUnused(
       service,
-      request,
+      { ...request, withTunnels },
       waitMs,
       AbortSignal.any([signal, over.signal]),
+      endWithoutRequests,
     ).finally(() => timer.cancel())
   }
 
@@ -313,6 +324,7 @@ export class LeavingServices implements Drainer {
     request: ServiceDrainRequest,
     waitMs: number,
     signal: AbortSignal,
+    afterQuery?: (use: ServiceUse) => void,
   ): Promise<number | undefined> {
     const { serf, peers, clock, drainsEndAtMs } = this.#deps
     const { phase } = request
@@ -329,6 +341,7 @@ export class LeavingServices implements Drainer {
       untilMs,
       ifSilent: spec.stop.silent,
       afterQuery: progress => {
+        afterQuery?.(progress)
         this.#updateSilent(name, progress.silent)
         const remainingMs = Math.min(latestStopMs, drainsEndAtMs() ?? latestStopMs) - clock.nowMs()
         const course = this.courses.get(name)

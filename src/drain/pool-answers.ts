@@ -1,6 +1,12 @@
 import type { TrafficReport } from '../api/index.ts'
 import { type Address, type Clock, formatAddress } from '../base/index.ts'
-import type { BalancerStatus, CountRequests, ServerStatistics, ServerStatus } from '../haproxy/index.ts'
+import type {
+  BalancerStatus,
+  CountRequests,
+  LongSessions,
+  ServerStatistics,
+  ServerStatus,
+} from '../haproxy/index.ts'
 import { memberOf, type NamedServer, poolOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { unreadyPoolsIn } from '../cluster/index.ts'
@@ -14,6 +20,8 @@ export interface BalancerForDrains {
   readonly countRequests: CountRequests
   /** @throws MusterError if HAProxy does not answer */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  /** By `backend/server`. @throws MusterError if HAProxy does not answer */
+  readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
   /** The minimum number of servers in traffic. 0: the pool may be empty. */
   minServers(pool: string): number
   isSticky(pool: string): boolean

@@ -49,10 +49,14 @@ test('a drain record has these keys in this order, in queries and on disk', () =
 test('a stopping service sends its address and its phase', () => {
   expectOnWire(
     SERVICE_CALL.request,
-    { ip: '10.0.0.7', port: 3000, phase: 'drain' },
-    '["10.0.0.7",3000,"drain"]',
+    { ip: '10.0.0.7', port: 3000, phase: 'drain', withTunnels: true },
+    '["10.0.0.7",3000,"drain",1]',
   )
-  expectOnWire(SERVICE_CALL.request, { ip: 'fd00::7', port: 80, phase: 'out' }, '["fd00::7",80,"out"]')
+  expect(SERVICE_CALL.request.read(['fd00::7', 80, 'out'])).toEqual({
+    ip: 'fd00::7',
+    port: 80,
+    phase: 'out',
+  })
 })
 
 test('a balancer tells a stopping service its open requests, and other fields only if they are set', () => {

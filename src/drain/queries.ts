@@ -4,6 +4,7 @@ import type { TrafficReport } from '../api/index.ts'
 import type { Address } from '../base/index.ts'
 import {
   count,
+  flag,
   INVALID,
   jsonObject,
   oneOf,
@@ -40,6 +41,8 @@ export type DrainTarget = Pick<DrainRecord, 'server' | 'pool'>
 export interface ServiceDrainRequest extends Address {
   /** `drain`: only clients of sticky pools may still use the service. `out`: nobody may. */
   readonly phase: 'drain' | 'out'
+  /** Asks for `tunnels`, too. For that, HAProxy must list all its sessions. */
+  readonly withTunnels?: boolean
 }
 
 /**
@@ -104,6 +107,8 @@ export interface ServiceDrainAnswer
   extends Pick<DrainAnswer, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'> {
   /** Only in a sticky pool: the time since the server's last request, at most `STICKY_SESSION_MS`. */
   readonly quietMs?: number | undefined
+  /** Only if asked for: the part of `sessions` that are WebSockets, or connections of mode tcp. */
+  readonly tunnels?: number | undefined
 }
 
 /** Returns the first pool that a balancer says would have too few servers, as a message. */
@@ -133,12 +138,18 @@ const SERVICE_USE = jsonObject<ServiceDrainAnswer>({
   hasStickyClients: ['b', trueOrAbsent],
   poolBelowMinimum: ['m', SERVER_COUNTS],
   quietMs: ['q', optional(count())],
+  tunnels: ['t', optional(count())],
 })
 
 /** Asks who still uses a stopping service. */
 export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
   name: 'service-use',
-  request: row<ServiceDrainRequest>({ ip: IP, port: PORT, phase: oneOf(['drain', 'out']) }),
+  request: row<ServiceDrainRequest>({
+    ip: IP,
+    port: PORT,
+    phase: oneOf(['drain', 'out']),
+    withTunnels: validOrUndefined(flag, 0),
+  }),
   answer: {
     write: SERVICE_USE.write,
     // An invalid answer counts as 1 open request, so that no process is stopped too early.

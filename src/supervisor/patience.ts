@@ -1,4 +1,4 @@
-/** How long a surplus replica may take to stop. */
+/** How long a surplus replica, or an instance near its `mem_limit`, may take to stop. */
 import type { ServiceSpec } from './spec.ts'
 
 /**

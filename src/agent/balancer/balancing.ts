@@ -67,6 +67,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly balancer: Balancer
   readonly file: DrainsFile
   readonly countRequests: BalancerForDrains['countRequests']
+  readonly longSessions: BalancerForDrains['longSessions']
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly metrics: Metrics
 }
@@ -86,6 +87,7 @@ export class Balancing implements BalancerForDrains {
   readonly drains: BalancerDrains
   readonly metrics: Metrics
   readonly countRequests: BalancerForDrains['countRequests']
+  readonly longSessions: BalancerForDrains['longSessions']
   /** @throws RuntimeSocketError */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly #settingsChanges: Listeners
@@ -117,6 +119,7 @@ export class Balancing implements BalancerForDrains {
     this.balancer = deps.balancer
     this.metrics = deps.metrics
     this.countRequests = deps.countRequests
+    this.longSessions = deps.longSessions
     this.serverStatistics = deps.serverStatistics
     this.drains = new BalancerDrains(this, deps)
   }
@@ -453,6 +456,7 @@ export async function startBalancing(
   scope.defer(balancer.onGuard(change => journalWriter.recordGuard(change)))
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.endpointsOf(server)
+  const longSessions = () => haproxy.longSessions(paths, clock)
   const balancing = new Balancing(config, initial.settings, admission, {
     clock,
     log,
@@ -464,6 +468,7 @@ export async function startBalancing(
     file: new DrainsFile(join(config.state_dir, 'drains.json')),
     countRequests: haproxy.requestCounter(paths, clock, endpointsOf),
     serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),
+    longSessions,
     metrics: new Metrics({
       clock,
       log,
@@ -471,7 +476,7 @@ export async function startBalancing(
       accessLog: new AccessLogReader(supervisor, balancer),
       notableVisitors: () => haproxy.notableVisitors(paths, clock),
       serverCounters: () => haproxy.serverCounters(paths, clock, endpointsOf),
-      longSessions: () => haproxy.longSessions(paths, clock),
+      longSessions,
     }),
   })
   scope.defer(

@@ -5,13 +5,19 @@ import { measureMemory } from './host-meter.ts'
 /** The pause between two samples. A sample reads all of /proc, so a host with many processes pauses longer. */
 const PAUSE = { msMin: 500, msMax: 2_000, timesSample: 50 }
 
-/** Tells the supervisor the memory of each ready instance that has `mem_limit`, until `signal` aborts. */
+/** Tells the supervisor the memory of each ready or patiently stopping instance that has `mem_limit`, until `signal` aborts. */
 export async function watchMemoryLimits(
   { clock, supervisor }: { readonly clock: Clock; readonly supervisor: Supervisor },
   signal: AbortSignal,
 ): Promise<void> {
   const limited = () =>
-    supervisor.services().filter(({ state, spec }) => state === 'ready' && spec.mem_limit !== undefined)
+    supervisor
+      .services()
+      .filter(({ spec }) => spec.mem_limit !== undefined)
+      .filter(
+        ({ state, patience }) =>
+          state === 'ready' || (state === 'stopping' && patience?.aborted === false),
+      )
   const pauseAfter = (tookMs: number) =>
     Math.min(PAUSE.msMax, Math.max(PAUSE.msMin, tookMs * PAUSE.timesSample))
   while (!signal.aborted) {

@@ -48,7 +48,7 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
-  /** Set for a surplus replica whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
+  /** Set for an instance whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
   readonly patience?: AbortSignal | undefined
   /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
   readonly isUnasked?: boolean
@@ -270,8 +270,12 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
-  /** Takes a sample of the running instance's memory. @returns true if a new instance should take its place */
+  /** Takes a sample of the memory. A stop is not patient at the limit. @returns true if a new instance should take its place */
   addMemorySample(use: MemoryUse): boolean {
+    if (this.state === 'stopping') {
+      if (use.bytes >= use.limitBytes) this.hurry()
+      return false
+    }
     this.#memory ??= new MemoryTrend(this.#isAdopted)
     const verdict = this.#memory.add({ atMs: this.#nowMs(), bytes: use.bytes }, use.limitBytes)
     const wasTooLarge = this.#tooLarge !== undefined
@@ -293,7 +297,12 @@ export class Service implements ManagedService {
     this.#turn?.abort()
   }
 
-  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
+  /** Lets the next stop wait for open requests, until `hurry`. */
+  allowLongDrain(): void {
+    this.#patience = new AbortController()
+  }
+
+  /** Limits a patient drain to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
   hurry(): void {
     this.#patience?.abort()
     if (!this.#isUnasked) return

@@ -1156,3 +1156,30 @@ test('a service says that it is too large when a second replacement for memory f
   skippedMs += 700_000
   expect(supervisor.services()[0]?.tooLarge).toBeUndefined()
 })
+
+/** Its drains end only when they are not patient. */
+const patientDrainer = drainerFrom(async ({ patience }) => {
+  if (patience?.aborted === false) await once(patience, 'abort')
+})
+
+test('an instance that is replaced for its memory drains until it reaches its limit, or its successor must go', async () => {
+  const supervisor = await supervise(limited({ scale: { min: 2, max: 2 } as never }))
+  supervisor.setDrainer(patientDrainer)
+  const replace = async (name: string, id: string) => {
+    expect(supervisor.replace(id, { code: 'memory-limit', bytes: 90, limitBytes: 100 })).toBe(true)
+    const old = await reached(
+      supervisor,
+      ({ instance, state }) => instance?.id === id && state === 'stopping',
+    )
+    return { patience: old.patience, next: await readyInstance(supervisor, name, id) }
+  }
+  for (const _ of [1, 2]) supervisor.addReplica('web')
+  const [a, b] = [await readyInstance(supervisor, 'web'), await readyInstance(supervisor, 'web-2')]
+  const [first, second] = [await replace('web', a), await replace('web-2', b)]
+  supervisor.reportMemory(a, 99)
+  expect([first.patience?.aborted, second.patience?.aborted]).toEqual([false, false])
+  supervisor.reportMemory(a, 100)
+  expect([first.patience?.aborted, second.patience?.aborted]).toEqual([true, false])
+  await replace('web-2', second.next)
+  expect(second.patience?.aborted).toBe(true)
+})

@@ -676,6 +676,9 @@ export class Supervisor implements AsyncDisposable {
   #perform(step: Step): void {
     const service = this.#services.get(step.key)
     if (service === undefined) return
+    // A name has two instances at most. So the older one must go if its successor is outdated, too.
+    if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
+      for (const other of this.#named(service.spec.name)) if (other !== service) other.hurry()
     if (step.kind === 'start') service.start()
     else if (step.kind === 'remove') void this.#remove(service)
     else if (step.kind === 'wait-for-port')
@@ -702,7 +705,16 @@ export class Supervisor implements AsyncDisposable {
       { service: name, pid },
       STOP_REASONS[service.isSurplus ? 'surplus' : difference],
     )
+    if (this.#mayDrainLong(service)) service.allowLongDrain()
     service.stop(drainer)
+  }
+
+  /** True if only its memory is the reason to stop an instance, and its successor runs beside it. */
+  #mayDrainLong(service: Service): boolean {
+    const { owner, spec, replaceCause } = service
+    const next = this.#wanted.get(owner)?.find(({ name }) => name === spec.name)
+    if (next === undefined || isBroken(replaceCause) || hasNewConfigAfter(service, next)) return false
+    return this.#named(spec.name).some(other => other !== service && other.state === 'ready')
   }
 
   /** Pulls the image of the next instance while the old one still runs. @returns false after an error */
