@@ -366,6 +366,7 @@ export class Scheduler {
     const replica = effect.kind === 'start' ? supervisor.addReplica(service) : effect.replica
     if (replica === undefined) return false
     if (effect.kind === 'stop') supervisor.removeReplica(replica, urgencyOf(cause))
+    else this.#keepBelowMax(service)
     const why = {
       code: effect.kind === 'start' ? 'replica-starts' : 'replica-stops',
       replica,
@@ -416,6 +417,17 @@ export class Scheduler {
   #isHandingOver(service: string): boolean {
     const own = this.#shares.get(service)
     return own !== undefined && isHandingOver(own, stayingShares(this.#peers, service))
+  }
+
+  /** Without this, each surge would add to the replicas that WebSockets keep for hours. A worker still ends its job. */
+  #keepBelowMax(service: string): void {
+    const { pool, scale } = this.#services.get(service)?.template ?? {}
+    if (pool === undefined || scale === undefined) return
+    const others = stayingShares(this.#peers, service)
+    this.#deps.supervisor.hurryAbove(
+      service,
+      scale.max - sumOf(others, 'serving') - sumOf(others, 'starting'),
+    )
   }
 
   /** A draining replica still takes room. This shortens its drain if a missing replica has no other place. A worker still ends its job. */

@@ -1183,3 +1183,18 @@ test('an instance that is replaced for its memory drains until it reaches its li
   await replace('web-2', second.next)
   expect(second.patience?.aborted).toBe(true)
 })
+
+test('the oldest surplus replica is hurried if a new one would exceed the maximum', async () => {
+  const supervisor = await supervise(limited({ scale: { min: 1, max: 3 } as never }))
+  supervisor.setDrainer(patientDrainer)
+  for (const _ of [1, 2, 3]) await readyInstance(supervisor, supervisor.addReplica('web') as string)
+  const stops: ServiceStatus[] = []
+  for (const name of ['web-3', 'web-2']) {
+    while (Date.now() <= (stops[0]?.since ?? 0)) await new Promise(resolve => setImmediate(resolve))
+    supervisor.removeReplica(name, 'unasked')
+    stops.push(await reached(supervisor, status => status.name === name && status.state === 'stopping'))
+  }
+  supervisor.addReplica('web')
+  supervisor.hurryAbove('web', 3)
+  expect(stops.map(({ patience }) => patience?.aborted)).toEqual([true, false])
+})

@@ -264,10 +264,23 @@ export class Supervisor implements AsyncDisposable {
     this.#schedule()
   }
 
-  /** Limits a service's surplus replicas to `stop.drain` and `stop.timeout`. */
+  /** Limits a service's patient stops to `stop.drain` and `stop.timeout`. */
   hurry(service: string): void {
     for (const replica of this.#services.values())
       if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
+  }
+
+  /** Hurries the oldest surplus replicas, until this host has at most `max` replicas that may stay long. */
+  hurryAbove(service: string, max: number): void {
+    const isOwn = (name: string) => replicaNumber(service, name) !== undefined
+    const room = Math.max(0, max - [...this.#replicas].filter(isOwn).length)
+    const lingering = [...this.#services.values()]
+      .filter(
+        ({ spec, isSurplus, status }) =>
+          isOwn(spec.name) && isSurplus && status.patience?.aborted === false,
+      )
+      .sort((a, b) => b.status.since - a.status.since)
+    for (const replica of lingering.slice(room)) replica.hurry()
   }
 
   /**
