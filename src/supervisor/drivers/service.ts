@@ -15,7 +15,7 @@ import { LastOutput } from '../last-output.ts'
 import { patientStopOf, type Urgency } from '../patience.ts'
 import { MemoryTrend } from '../memory-trend.ts'
 import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
-import { isBroken, type MemoryUse, type ReplaceCause } from '../replacement.ts'
+import { isBroken, type MemoryUse, QUICK_MS, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import {
@@ -31,6 +31,8 @@ import type { EndFile } from './end-file.ts'
 import { checkReadiness } from './readiness.ts'
 
 export interface ServiceStatus {
+  /** Tells apart two instances of one name, which run side by side during a replacement. */
+  readonly key: string
   readonly name: string
   readonly owner: Owner
   readonly state: ServiceState
@@ -46,7 +48,7 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
-  /** Set for a surplus replica whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
+  /** Set for an instance whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
   readonly patience?: AbortSignal | undefined
   /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
   readonly isUnasked?: boolean
@@ -60,7 +62,7 @@ export interface ServiceStatus {
   readonly replaceCause?: ReplaceCause | undefined
   /** Why the previous instance was replaced, if it was not well. */
   readonly replaced?: ReplaceCause | undefined
-  /** Set if the instance was near its `mem_limit` right after its start, and still is. */
+  /** Set if the instance was near its `mem_limit` right after its start and still is, or if instances reach it again and again. */
   readonly tooLarge?: MemoryUse | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
@@ -185,6 +187,7 @@ export class Service implements ManagedService {
     const { owner, spec, isSurplus } = this
     const instance = this.#instance
     return {
+      key: this.key,
       name: spec.name,
       owner,
       state,
@@ -202,7 +205,7 @@ export class Service implements ManagedService {
       difference: this.#difference,
       replaceCause: this.replaceCause,
       replaced: this.replaced,
-      tooLarge: this.#tooLarge,
+      tooLarge: state === 'ready' ? (this.#tooLarge ?? this.#repeatedUse) : undefined,
       spec,
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
@@ -220,6 +223,19 @@ export class Service implements ManagedService {
   /** True if the service has ended with success. Then a stop and a start of the agent do not repeat it. */
   get #isDone(): boolean {
     return this.state === 'ended' && this.#core.failure === undefined && this.#difference === undefined
+  }
+
+  /** The time since this instance has replaced one that was near its `mem_limit`, if that is short. */
+  get lastedMs(): number | undefined {
+    const ageMs = Math.max(0, this.#deps.clock.wallMs() - this.#since)
+    return this.replaced?.code === 'memory-limit' && ageMs < QUICK_MS ? ageMs : undefined
+  }
+
+  get #repeatedUse(): MemoryUse | undefined {
+    const { replaced } = this
+    if (replaced?.code !== 'memory-limit' || this.lastedMs === undefined) return undefined
+    const { bytes, limitBytes, lastedMs } = replaced
+    return lastedMs === undefined ? undefined : { bytes, limitBytes, lastedMs }
   }
 
   get isWaitingForTurn(): boolean {
@@ -254,8 +270,12 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
-  /** Takes a sample of the running instance's memory. @returns true if a new instance should take its place */
+  /** Takes a sample of the memory. A stop is not patient at the limit. @returns true if a new instance should take its place */
   addMemorySample(use: MemoryUse): boolean {
+    if (this.state === 'stopping') {
+      if (use.bytes >= use.limitBytes) this.hurry()
+      return false
+    }
     this.#memory ??= new MemoryTrend(this.#isAdopted)
     const verdict = this.#memory.add({ atMs: this.#nowMs(), bytes: use.bytes }, use.limitBytes)
     const wasTooLarge = this.#tooLarge !== undefined
@@ -277,7 +297,12 @@ export class Service implements ManagedService {
     this.#turn?.abort()
   }
 
-  /** Limits the drain of a surplus replica to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
+  /** Lets the next stop wait for open requests, until `hurry`. */
+  allowLongDrain(): void {
+    this.#patience = new AbortController()
+  }
+
+  /** Limits a patient drain to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
   hurry(): void {
     this.#patience?.abort()
     if (!this.#isUnasked) return

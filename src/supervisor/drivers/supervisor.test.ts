@@ -1119,3 +1119,82 @@ test('an instance that a killed agent has left is removed, also a container with
   expect(supervisor.services()).toMatchObject([{ name: 'web', state: 'ready' }])
   engine.close()
 })
+
+/** Gets a free port, and has a limit of 100 bytes. */
+const limited = (more: Partial<ServiceSpec> = {}) => {
+  const script =
+    'net.createServer().listen(process.env.PORT, "127.0.0.1"); setTimeout(process.exit, 60000)'
+  return makeServiceSpec('web', ['node', '-e', script], {
+    hasAutoPort: true,
+    pool: 'web',
+    mem_limit: 100,
+    ...more,
+  })
+}
+
+test('a service says that it is too large when a second replacement for memory follows quickly', async () => {
+  let skippedMs = 0
+  const nowMs = () => systemClock.nowMs() + skippedMs
+  const wallMs = () => systemClock.wallMs() + skippedMs
+  const deps = { clock: { ...systemClock, nowMs, wallMs }, random: seededRandom(1), log: logOf({}) }
+  const supervisor = await startSupervisor(config(), deps)
+  supervisors.push(supervisor)
+  supervisor.setDrainer(drainerFrom(async () => undefined))
+  await supervisor.setServices('configuration', [limited()])
+  const leakAfter = async (ms: number) => {
+    const id = await readyInstance(supervisor, 'web')
+    supervisor.reportMemory(id, 10)
+    skippedMs += ms
+    supervisor.reportMemory(id, 95)
+    await readyInstance(supervisor, 'web', id)
+    await supervisor.waitUntil(() => supervisor.services().length === 1)
+    return supervisor.services()[0]?.tooLarge
+  }
+  expect(await leakAfter(20_000)).toBeUndefined()
+  expect(await leakAfter(700_000)).toBeUndefined()
+  expect(await leakAfter(20_000)).toEqual({ bytes: 95, limitBytes: 100, lastedMs: expect.any(Number) })
+  skippedMs += 700_000
+  expect(supervisor.services()[0]?.tooLarge).toBeUndefined()
+})
+
+/** Its drains end only when they are not patient. */
+const patientDrainer = drainerFrom(async ({ patience }) => {
+  if (patience?.aborted === false) await once(patience, 'abort')
+})
+
+test('an instance that is replaced for its memory drains until it reaches its limit, or its successor must go', async () => {
+  const supervisor = await supervise(limited({ scale: { min: 2, max: 2 } as never }))
+  supervisor.setDrainer(patientDrainer)
+  const replace = async (name: string, id: string) => {
+    expect(supervisor.replace(id, { code: 'memory-limit', bytes: 90, limitBytes: 100 })).toBe(true)
+    const old = await reached(
+      supervisor,
+      ({ instance, state }) => instance?.id === id && state === 'stopping',
+    )
+    return { patience: old.patience, next: await readyInstance(supervisor, name, id) }
+  }
+  for (const _ of [1, 2]) supervisor.addReplica('web')
+  const [a, b] = [await readyInstance(supervisor, 'web'), await readyInstance(supervisor, 'web-2')]
+  const [first, second] = [await replace('web', a), await replace('web-2', b)]
+  supervisor.reportMemory(a, 99)
+  expect([first.patience?.aborted, second.patience?.aborted]).toEqual([false, false])
+  supervisor.reportMemory(a, 100)
+  expect([first.patience?.aborted, second.patience?.aborted]).toEqual([true, false])
+  await replace('web-2', second.next)
+  expect(second.patience?.aborted).toBe(true)
+})
+
+test('the oldest surplus replica is hurried if a new one would exceed the maximum', async () => {
+  const supervisor = await supervise(limited({ scale: { min: 1, max: 3 } as never }))
+  supervisor.setDrainer(patientDrainer)
+  for (const _ of [1, 2, 3]) await readyInstance(supervisor, supervisor.addReplica('web') as string)
+  const stops: ServiceStatus[] = []
+  for (const name of ['web-3', 'web-2']) {
+    while (Date.now() <= (stops[0]?.since ?? 0)) await new Promise(resolve => setImmediate(resolve))
+    supervisor.removeReplica(name, 'unasked')
+    stops.push(await reached(supervisor, status => status.name === name && status.state === 'stopping'))
+  }
+  supervisor.addReplica('web')
+  supervisor.hurryAbove('web', 3)
+  expect(stops.map(({ patience }) => patience?.aborted)).toEqual([true, false])
+})

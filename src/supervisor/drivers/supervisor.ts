@@ -264,10 +264,23 @@ export class Supervisor implements AsyncDisposable {
     this.#schedule()
   }
 
-  /** Limits a service's surplus replicas to `stop.drain` and `stop.timeout`. */
+  /** Limits a service's patient stops to `stop.drain` and `stop.timeout`. */
   hurry(service: string): void {
     for (const replica of this.#services.values())
       if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
+  }
+
+  /** Hurries the oldest surplus replicas, until this host has at most `max` replicas that may stay long. */
+  hurryAbove(service: string, max: number): void {
+    const isOwn = (name: string) => replicaNumber(service, name) !== undefined
+    const room = Math.max(0, max - [...this.#replicas].filter(isOwn).length)
+    const lingering = [...this.#services.values()]
+      .filter(
+        ({ spec, isSurplus, status }) =>
+          isOwn(spec.name) && isSurplus && status.patience?.aborted === false,
+      )
+      .sort((a, b) => b.status.since - a.status.since)
+    for (const replica of lingering.slice(room)) replica.hurry()
   }
 
   /**
@@ -363,7 +376,7 @@ export class Supervisor implements AsyncDisposable {
     const service = this.#withInstance(instanceId)
     const limitBytes = service?.spec.mem_limit
     if (limitBytes !== undefined && service?.addMemorySample({ bytes, limitBytes }) === true)
-      this.replace(instanceId, { code: 'memory-limit', bytes, limitBytes })
+      this.replace(instanceId, { code: 'memory-limit', bytes, limitBytes, lastedMs: service.lastedMs })
   }
 
   /**
@@ -676,6 +689,9 @@ export class Supervisor implements AsyncDisposable {
   #perform(step: Step): void {
     const service = this.#services.get(step.key)
     if (service === undefined) return
+    // A name has two instances at most. So the older one must go if its successor is outdated, too.
+    if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
+      for (const other of this.#named(service.spec.name)) if (other !== service) other.hurry()
     if (step.kind === 'start') service.start()
     else if (step.kind === 'remove') void this.#remove(service)
     else if (step.kind === 'wait-for-port')
@@ -702,7 +718,16 @@ export class Supervisor implements AsyncDisposable {
       { service: name, pid },
       STOP_REASONS[service.isSurplus ? 'surplus' : difference],
     )
+    if (this.#mayDrainLong(service)) service.allowLongDrain()
     service.stop(drainer)
+  }
+
+  /** True if only its memory is the reason to stop an instance, and its successor runs beside it. */
+  #mayDrainLong(service: Service): boolean {
+    const { owner, spec, replaceCause } = service
+    const next = this.#wanted.get(owner)?.find(({ name }) => name === spec.name)
+    if (next === undefined || isBroken(replaceCause) || hasNewConfigAfter(service, next)) return false
+    return this.#named(spec.name).some(other => other !== service && other.state === 'ready')
   }
 
   /** Pulls the image of the next instance while the old one still runs. @returns false after an error */
