@@ -60,7 +60,7 @@ export const command: CommandSpec = {
     option('--pool <NAME>', 'the pool of the balancers that gets this server (default: web)'),
     option(
       '--ready <PATH>',
-      'a page that answers 200 when the application works (default: /); tcp: the port is enough',
+      'a page that answers 200 when the application has started (default: /); tcp: the port is enough. It counts only at the start; later, balancers only test the port',
     ),
     option(
       '--ready-host <NAME>',

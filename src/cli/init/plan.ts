@@ -1,5 +1,5 @@
 /** Decides what `muster init` writes, or why it writes nothing. */
-import { formatAddress, isPrivate, parseHostPort } from '../../base/index.ts'
+import { formatAddress, isLoopback, isPrivate, parseHostPort } from '../../base/index.ts'
 import type { HostFacts } from './host.ts'
 import { type Copy, DEFAULTS, GOSSIP_PORT, type InitOptions } from './options.ts'
 import type { Note, InitProblem } from './sentences.ts'
@@ -198,7 +198,8 @@ function notesOn(setup: Setup, { ips, ports, ring }: HostFacts): Note[] {
   if (holder !== undefined) notes.push({ code: 'other-port', gossipPort, ...holder })
   const isChoice = ring === undefined && bind === ips[0] && ips.length > 1
   if (isChoice) notes.push({ code: 'several-ips', bind, others: ips.slice(1) })
-  if (!isPrivate(bind)) notes.push({ code: 'public-ip', bind, gossipPort, peerPort: gossipPort + 1 })
+  if (!isPrivate(bind) && !isLoopback(bind))
+    notes.push({ code: 'public-ip', bind, gossipPort, peerPort: gossipPort + 1 })
   if (ring?.state === 'silent') notes.push({ code: 'silent', ...ring })
   if (ring?.state === 'open' && key === undefined) notes.push({ code: 'no-key', ...ring })
   if (setup.balancer && setup.balancerKey === undefined) notes.push({ code: 'no-balancer-key' })
