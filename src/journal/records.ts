@@ -123,7 +123,7 @@ export interface CommandEntry {
 export interface GuardEntry {
   readonly kind: 'guard'
   /**
-   * `drain`, `last server`, `min_servers`, `flapping`, `outlier`, `slow server` or `mass disappearance`.
+   * `drain`, `last server`, `min_servers`, `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.
    */
   readonly guard: string
   /** The event as a text, for example `drained by root@lb-1`. */

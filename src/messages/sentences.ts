@@ -406,8 +406,10 @@ export const GUARDS: Sentences<GuardReport, 'guard'> = {
     const traffic = isEjected
       ? say`it gets no new requests in pool ${pool}`
       : say`it stays in pool ${pool}, because no other server does better, or too many are out`
-    return say`${server} ${outlierFault(cause)}: ${traffic}${isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
+    return say`${server} ${outlierFault(cause)}: ${traffic}${isEjected && isConfirmed ? '. That has lasted, so it needs a new process' : ''}`
   },
+  'silent pool': ({ pool }) =>
+    say`the servers of pool ${pool} answer nothing: they hang, or are overloaded, or wait for something that they share, such as a database`,
   'slow server': ({ server, pool, share: part }) =>
     say`${server} answers much slower than the others of pool ${pool}: it gets only ${share(part)} of its normal traffic`,
   'mass disappearance': ({ failed, of, pool }) =>

@@ -1,11 +1,12 @@
 import { isDeepStrictEqual } from 'node:util'
-import { groupBy } from '../base/index.ts'
+import { groupBy, sumOf } from '../base/index.ts'
 import {
   isBusy,
   NO_TRAFFIC,
   type Outlier,
   Outliers,
   type OutlierSettings,
+  type SampledServer,
   type Traffic,
 } from './outliers.ts'
 import { isListed, isServing, type Server } from './server.ts'
@@ -21,6 +22,8 @@ export type GuardReport = { readonly pool: string } & (
   | ({ readonly guard: 'outlier'; readonly server: string } & Outlier)
   /** `share`: the part of its usual traffic that the server still gets, 0.5 or 0.25. */
   | { readonly guard: 'slow server'; readonly server: string; readonly share: number }
+  /** No server answers a request or its probe. So none is an outlier, and nobody knows why. */
+  | { readonly guard: 'silent pool'; readonly server?: never; readonly hasOpenRequests: boolean }
   /**
    * `failed`: servers in traffic that belong to failed members. `of`: all servers of the pool.
    */
@@ -45,6 +48,8 @@ const PAUSE_MS_MAX = 5 * 60_000
 const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
+/** A pool is silent after this time, if so many requests are open. One slow request can block the only worker. */
+const SILENT = { msMin: 1_500, openMin: 3 }
 
 /** The settings of a pool with `outliers: true`. `outliers` is undefined in mode tcp, where HAProxy sees no answers. */
 export interface GuardedPool {
@@ -70,6 +75,9 @@ export class Guards {
   readonly #slowServers = new SlowServers()
   /** By pool. */
   #outliers = new Map<string, Outliers>()
+  /** By pool: since when all its probes have been late. */
+  #silentSinceMs = new Map<string, number>()
+  #silentPools: GuardReport[] = []
   #traffic: ReadonlyMap<string, Traffic> = new Map()
 
   /** Records that a server has left traffic without a drain. */
@@ -126,6 +134,9 @@ export class Guards {
     this.#slowServers.sample(speeds, nowMs)
     const before = this.#outliers
     this.#outliers = new Map()
+    const silentBefore = this.#silentSinceMs
+    this.#silentSinceMs = new Map()
+    this.#silentPools = []
     for (const [pool, ofPool] of groupBy(guarded.filter(isJudged), ({ wanted }) => wanted.pool)) {
       const settings = settingsOf(pool)?.outliers
       if (settings === undefined) continue
@@ -136,8 +147,24 @@ export class Guards {
         traffic: trafficOf(key),
         isChecking: checking.has(key),
       }))
+      // These probes have waited since the last sample. A server with long polls answers its probe.
+      const late = new Set(outliers.probed())
       outliers.sample(sampled, settings, nowMs)
+      if (sampled.every(({ key, traffic }) => late.has(key) && traffic.answers === 0))
+        this.#noteSilence(pool, sampled, silentBefore.get(pool) ?? nowMs, nowMs)
     }
+  }
+
+  #noteSilence(pool: string, servers: readonly SampledServer[], sinceMs: number, nowMs: number): void {
+    this.#silentSinceMs.set(pool, sinceMs)
+    const verdicts = servers.map(({ key }) => this.outliersOf(pool)?.verdictOf(key))
+    if (nowMs - sinceMs < SILENT.msMin || verdicts.some(verdict => verdict?.isEjected)) return
+    const open = sumOf(
+      servers.map(({ traffic }) => traffic),
+      'open',
+    )
+    if (open >= SILENT.openMin || verdicts.some(Boolean))
+      this.#silentPools.push({ guard: 'silent pool', pool, hasOpenRequests: open > 0 })
   }
 
   /** Returns a pool's outlier detection. Undefined if it has none, or no server in traffic. */
@@ -173,7 +200,7 @@ export class Guards {
       const share = this.#slowServers.shareOf(key)
       if (share < 1) reports.push({ guard: 'slow server', pool, server, share })
     }
-    return [...reports, ...massDisappearances(servers)]
+    return [...reports, ...this.#silentPools, ...massDisappearances(servers)]
   }
 }
 

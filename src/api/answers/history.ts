@@ -64,7 +64,7 @@ export const CommandRecord = record('command', {
 
 export const GuardRecord = record('guard', {
   guard: text.describe(
-    '`drain`, `last server`, `min_servers`, `flapping`, `outlier`, `slow server` or `mass disappearance`.',
+    '`drain`, `last server`, `min_servers`, `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.',
   ),
   what: text.describe('The event as a text, for example `drained by root@lb-1`.'),
   reason: text.optional(),

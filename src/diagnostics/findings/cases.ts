@@ -149,6 +149,13 @@ export function haproxyState({
   return status.startsWith('DOWN') ? 'down' : 'up'
 }
 
+/** Returns the report that the pool of a server in traffic answers nothing. Only its balancer has that. */
+export function silentPool({ facts, server }: Case) {
+  if (server?.state !== 'ready' || server.balancer !== facts.node) return undefined
+  const silent = facts.balancer?.guards.filter(report => report.guard === 'silent pool')
+  return silent?.find(({ pool }) => pool === server.pool)
+}
+
 /** Finds a pool that an alive member announces, but no balancer has. */
 export function unknownPool({ facts: { pools }, member }: Case): string | undefined {
   if (member?.status !== 'alive' || pools.length === 0) return undefined

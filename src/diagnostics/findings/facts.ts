@@ -119,7 +119,11 @@ export const POOL = row({
   isDisabled: optional(flag, 0),
 })
 /** A pool, as reported by one balancer. */
-export type PoolFacts = RowOf<typeof POOL> & { readonly balancer: string }
+export type PoolFacts = RowOf<typeof POOL> & {
+  readonly balancer: string
+  /** True if a setting limits the requests of a server. Only this node's own balancer tells it. */
+  readonly hasLimit?: boolean
+}
 
 export const SERVER = row({
   pool: text(),

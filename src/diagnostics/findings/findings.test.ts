@@ -153,6 +153,16 @@ const SITUATIONS: readonly Situation[] = [
     server({ traffic: { ...TRAFFIC, errors5xx: 300 }, recent: { requests: 30, failed: 9 } }),
     ['300 of 900', '0 connections'],
   ],
+  [
+    'errors',
+    'wrong',
+    server({
+      check: { ...GOOD, status: 'L4OK' },
+      traffic: { ...TRAFFIC, errors5xx: 300 },
+      recent: { requests: 30, failed: 9 },
+    }),
+    ['its port is open', 'only tests the port', 'balancer.pools.web.check.http'],
+  ],
   ['silent', 'wrong', { silent: ['web-2'] }, ['agent of web-2']],
   [
     'below-minimum',

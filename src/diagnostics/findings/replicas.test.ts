@@ -131,8 +131,8 @@ test.each<[string, Ring, string]>([
     { b: without('no-image') },
     'b cannot get the image of web, so no replica starts there: its own words',
   ],
-  ['starts-fail', { b: without('starts-fail') }, 'new replicas of web fail on b: its own words'],
-  ['starts-fail', { both: without('starts-fail') }, 'fail on every host'],
+  ['starts-fail', { b: without('starts-fail') }, 'replicas of web keep failing on b: its own words'],
+  ['starts-fail', { both: without('starts-fail') }, 'keep failing on every host'],
   [
     'scale-differs',
     { b: { min: 4, max: 6 } },

@@ -27,6 +27,7 @@ import {
   recentDrift,
   recentFailures,
   refusedDrain,
+  silentPool,
   unknownPool,
   unreadyPool,
   withoutBackup,
@@ -215,7 +216,8 @@ export const RULES: readonly Rule[] = [
   // HAProxy and its checks
   ['haproxy-down', c => c.server?.balancer === c.facts.node && isHaproxyDown(c)],
   ['changed-by-hand', isChangedByHand],
-  ['outlier', c => c.guard?.guard === 'outlier' || c.server?.why === 'ejected'],
+  ['pool-silent', c => silentPool(c) !== undefined],
+  ['outlier', c => (c.guard?.guard === 'outlier' && !silentPool(c)) || c.server?.why === 'ejected'],
   ['flapping', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
   ['unclaimed', isUnclaimed],
   ['stands-by', standsBy],

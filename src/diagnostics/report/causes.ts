@@ -23,6 +23,7 @@ const CAUSE_AGE_MS_MAX = 15_000
 const RECURRING: ReadonlySet<Code> = new Set([
   'errors',
   'outlier',
+  'pool-silent',
   'crashed',
   'crash-loop',
   'flapping',

@@ -1,5 +1,14 @@
 import { expect, test } from 'vitest'
-import { BAD, CLUSTER, DRAIN, FACTS, MEMBER, POOL, SERVER } from '../../../test/support/sample-facts.ts'
+import {
+  BAD,
+  BALANCER,
+  CLUSTER,
+  DRAIN,
+  FACTS,
+  MEMBER,
+  POOL,
+  SERVER,
+} from '../../../test/support/sample-facts.ts'
 import { headlineOf } from '../../api/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import type { Facts, ServerFacts } from '../findings/facts.ts'
@@ -135,6 +144,25 @@ test('requests that hang end "All is well" before the first one has failed', () 
   expect(after(4, { hangs: true })).toBe(
     'none: No trouble is known. Requests come in, but are not answered yet.',
   )
+})
+
+test('users wait while a whole pool answers nothing, and Muster does not claim that its servers hang', () => {
+  const { after, detail } = balancer()
+  const hung = {
+    guard: 'outlier',
+    pool: 'web',
+    cause: 'hung',
+    isEjected: false,
+    isConfirmed: false,
+  } as const
+  const silent = { guard: 'silent pool', pool: 'web', hasOpenRequests: true } as const
+  const facts = { balancer: { ...BALANCER, guards: [{ ...hung, server: 'web-1' }, silent] } }
+  expect(after(1, { hangs: true, facts })).toBe(
+    'users: Users are waiting. web-1, web-2 and web-3 answer nothing.',
+  )
+  expect(detail()).toMatch(/they hang, or are overloaded, .* set scale\.concurrency/)
+  after(1, { hangs: true, facts: { ...facts, pools: [{ ...POOL, hasLimit: true }] } })
+  expect(detail()).toMatch(/such as a database\.$/)
 })
 
 test('for ten minutes after a trouble, the headline says how long users have waited', () => {

@@ -1,4 +1,5 @@
 /** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
+import { concurrenciesIn } from '../../cluster/index.ts'
 import {
   probe,
   formatAddress,
@@ -139,6 +140,7 @@ async function serverFacts(
 function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
   if (balancer === undefined) return []
   const settings = balancer.settings().pools
+  const concurrencies = concurrenciesIn(serf.members())
   const backups = new Set(balancer.metrics.backups().map(({ pool, name }) => `${pool}/${name}`))
   const withoutBackups = <T extends { readonly name: string }>(pool: string, servers: readonly T[]) =>
     servers.filter(({ name }) => !backups.has(`${pool}/${name}`))
@@ -154,6 +156,7 @@ function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
       minServers: settings[name]?.min_servers ?? 1,
       holdMs: holdMs === 0 || isStarting === true ? undefined : holdMs,
       expects,
+      hasLimit: concurrencies.has(name) || Boolean(settings[name]?.max_connections),
       isDisabled: (isDisabled && servers.length === 0) || undefined,
     }))
 }

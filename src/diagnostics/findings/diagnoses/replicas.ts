@@ -57,15 +57,15 @@ export const REPLICA_DIAGNOSES = {
   'starts-fail': {
     severity: 'wrong',
     sentence: about =>
-      say`new ${failedStarts(about)}; Muster tries again. To see the output: muster logs ${about.name} --everywhere`,
+      say`replicas of ${keepFailing(about)}; Muster tries again. To see the output: muster logs ${about.name} --everywhere`,
     headline: about => {
       const where = failsEverywhere(about) ? '' : say` on ${namesOf(hostsWith(about, 'starts-fail'))}`
       return {
-        present: [`does not start${where}`, `do not start${where}`],
-        past: `did not start${where}`,
+        present: [`keeps failing${where}`, `keep failing${where}`],
+        past: `kept failing${where}`,
       }
     },
-    cause: about => say`New ${failedStarts(about)}`,
+    cause: about => say`Replicas of ${keepFailing(about)}`,
     advice: ({ name }) => ['Read the log.', shell`muster logs ${name} --everywhere`],
   },
   'no-image': {
@@ -169,7 +169,7 @@ const OBSTACLE_NOTES: Readonly<Record<Obstacle, string>> = {
   full: 'at its limit',
   'no-memory': 'no memory for more',
   'no-image': 'no image',
-  'starts-fail': 'starts fail',
+  'starts-fail': 'replicas fail',
   'hosts-missing': 'at twice its usual load, while most hosts are missing',
 }
 
@@ -209,10 +209,11 @@ function failsEverywhere(about: Case): boolean {
   return hostsWith(about, 'starts-fail').length === about.replicas?.hosts.length
 }
 
-function failedStarts(about: Case): string {
+/** The replicas may never get ready, or crash after they were ready. */
+function keepFailing(about: Case): string {
   const hosts = hostsWith(about, 'starts-fail')
   const where = failsEverywhere(about) && hosts.length > 1 ? 'every host' : namesOf(hosts)
-  return say`replicas of ${about.name} fail on ${where}${detailOf(hosts)}`
+  return say`${about.name} keep failing on ${where}${detailOf(hosts)}`
 }
 
 function detailOf(hosts: readonly ReplicaHost[]): string {

@@ -19,6 +19,7 @@ import {
   recentFailures,
   refusedDrain,
   poolText,
+  silentPool,
 } from '../cases.ts'
 import { checkFailure } from './checks.ts'
 import {
@@ -35,6 +36,8 @@ const OUTLIER_HEADLINES = {
   hung: { present: ['hangs', 'hang'], past: 'hung' },
   failing: { present: ['answers with errors', 'answer with errors'], past: 'answered with errors' },
 } as const
+
+const ONLY_PORT = 'The health check only tests the port'
 
 export const SERVER_DIAGNOSES = {
   serving: {
@@ -104,6 +107,14 @@ export const SERVER_DIAGNOSES = {
     },
     headline: { present: ['keeps failing', 'keep failing'], past: 'kept failing' },
   },
+  'pool-silent': {
+    severity: 'wrong',
+    effect: about => (silentPool(about)?.hasOpenRequests ? 'waiting' : undefined),
+    sentence: about => say`${nameAndTraffic(about)}, but ${silence(about)}`,
+    headline: { present: ['answers nothing', 'answer nothing'], past: 'answered nothing' },
+    cause: about => `Muster cannot tell why ${silence(about)}`,
+    advice: () => ['Look at the number of requests, and at the database.', 'muster logs access'],
+  },
   outlier: {
     severity: 'wrong',
     sentence: outlierSentence,
@@ -128,10 +139,11 @@ export const SERVER_DIAGNOSES = {
     severity: 'wrong',
     sentence: about => {
       const { errors5xx, requests, connectErrors } = about.server?.traffic ?? {}
-      return say`${nameAndTraffic(about)} and its checks pass, but ${errors5xx} of ${requests} requests since its start or that of the balancer's agent were answered with 5xx, and ${count(connectErrors, 'connection')} failed`
+      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about) ? 'its port is open' : 'its checks pass'}, but ${errors5xx} of ${requests} requests since its start or that of the balancer's agent were answered with 5xx, and ${count(connectErrors, 'connection')} failed${checksOnlyPort(about) ? say`. ${ONLY_PORT}; to test a page, set balancer.pools.${about.server?.pool}.check.http` : ''}`
     },
     headline: OUTLIER_HEADLINES.failing,
-    cause: () => 'The health check passes, but other requests fail',
+    cause: about =>
+      checksOnlyPort(about) ? ONLY_PORT : 'The health check passes, but other requests fail',
     advice: () => ['See which requests fail.', 'muster logs access'],
   },
   'weight-zero': {
@@ -214,4 +226,20 @@ function outlierSentence(about: Case): string {
   const fault =
     guard === undefined ? say`${nameAndTraffic(about)}: ${server?.reason}` : guardSentence(about)
   return say`${fault}${ifKnown`; ${service?.name} ${service?.replacement}`}`
+}
+
+/** True if HAProxy's check only connects, with or without TLS. */
+function checksOnlyPort({ server }: Case): boolean {
+  return /L[46]OK/.test(server?.check?.status ?? '')
+}
+
+function silence(about: Case): string {
+  const guard = silentPool(about)
+  const pool = about.facts.pools.find(
+    ({ name, balancer }) => name === guard?.pool && balancer === about.facts.node,
+  )
+  const remedy = pool?.hasLimit
+    ? ''
+    : '. Against overload, set scale.concurrency of the service, or max_connections of the pool'
+  return `${guardSentence({ ...about, guard })}${remedy}`
 }
