@@ -7,7 +7,9 @@ import {
   REPLICAS_MAX,
   type Share,
 } from '../../placement/index.ts'
-import { sharesIn, shareTags } from './scale.ts'
+import type { SerfMember } from '../../serf/index.ts'
+import { concurrenciesIn, sharesIn, shareTags } from './scale.ts'
+import { poolTag } from './tags.ts'
 
 const inRing = fc.nat(REPLICAS_MAX)
 const onHost = fc.nat(HOST_REPLICAS_MAX)
@@ -72,4 +74,13 @@ test('a forged tag is left out, or gives a share within the limits', () => {
     { numRuns: 1_000 },
   )
   expect(valid).toBeGreaterThan(0)
+})
+
+test("a member's concurrency cannot throttle the servers of another member", () => {
+  const limitOf = (...all: Record<string, string>[]) =>
+    concurrenciesIn(all.map(tags => ({ status: 'alive', tags }) as SerfMember)).get('web')
+  const host = (concurrency: number) => ({ [poolTag('web')]: '', 'scale.web': `k${concurrency}@` })
+  expect(limitOf(host(4), host(1))).toBe(4)
+  expect(limitOf({ [poolTag('web')]: '' }, host(1))).toBeUndefined()
+  expect(limitOf({ 'scale.other': 'k1@web' })).toBeUndefined()
 })

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { parseStatistics } from './statistics.ts'
+import { parseLongSessions, parseStatistics } from './statistics.ts'
 
 const COLUMNS = [
   'pxname',
@@ -87,3 +87,24 @@ test('text that is not `show stat` gives no servers, and missing columns are emp
     for (const statistics of parseStatistics(text))
       expect(statistics).toMatchObject({ status: '', traffic: { requests: 0 } })
 })
+
+test.each([
+  [
+    '2.6',
+    'rq[f=48c48000h,i=0,an=8000h,rx=,wx=,ax=] rp[f=80400000h,i=0,an=1400000h,rx=58s,wx=,ax=] scf=[8,0h,fd=12]',
+    'rq[f=c40000h,i=0,an=8000h,rx=,wx=,ax=] rp[f=80400000h,i=0,an=1400000h,rx=58s,wx=,ax=] scf=[8,0h,fd=16]',
+  ],
+  [
+    '3.2',
+    'rq[f=848000h,i=0,an=8000h,ax=] rp[f=80000000h,i=0,an=1400000h,ax=] scf=[8,402h,fd=13,rex=,wex=]',
+    'rq[f=840000h,i=0,an=8000h,ax=] rp[f=80000000h,i=0,an=1400000h,ax=] scf=[8,400h,fd=19,rex=58s,wex=]',
+  ],
+])(
+  'the sessions of HAProxy %s tell an unfinished upload from a request that waits',
+  (_, sent, unfinished) => {
+    const found = parseLongSessions(
+      `0x1: be=web srv=a ts=00 ${sent}\n0x2: be=web srv=b ts=00 ${unfinished}\n`,
+    )
+    expect([found.get('web/a')?.uploads, found.get('web/b')?.uploads]).toEqual([0, 1])
+  },
+)
