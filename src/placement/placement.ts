@@ -37,7 +37,8 @@ export class Placement {
     this.#bootedAtMs = nowMs
     this.#saved = new Map(saved?.services.map(service => [service.name, service]))
     for (const [name, service] of this.#saved) this.#services.set(name, new ServicePlacement(service))
-    for (const msAgo of [...(saved?.returnsMsAgo ?? []), 0]) this.#returns.add(nowMs - msAgo)
+    const returnsMsAgo = saved === undefined ? [] : [...saved.returnsMsAgo, 0] // the first start is no return
+    for (const msAgo of returnsMsAgo) this.#returns.add(nowMs - msAgo)
   }
 
   /** Call this on any news, after `answered`, at `nextAtMs`, and again after carrying out a start or stop. */
