@@ -14,7 +14,7 @@ test('after overlapping faults there are exactly N replicas, and no planned even
 })
 
 test('without the asks before a drain, the same check finds a replica too few', () => {
-  expect(problemsOf([8], true)).toContainEqual(expect.stringContaining('a drain on'))
+  expect(problemsOf([2], true)).toContainEqual(expect.stringContaining('a drain on'))
 })
 
 test('a seed gives the same run each time', () => {
