@@ -143,6 +143,17 @@ test('a new agent without its file keeps the replicas that it has adopted', () =
   expect(host.run(60_000)).toEqual([])
 })
 
+test('a new host is stable after one boot and one restart of its agent, and unstable after one more', () => {
+  let host = new TestHost({}, [peer('a')])
+  const isUnstableAfter = [1, 2, 3].map(() => {
+    host = new TestHost({}, [peer('a')], host.placement.saved(host.nowMs))
+    host.run(5_000)
+    return host.share?.isUnstable
+  })
+
+  expect(isUnstableAfter).toEqual([false, false, true])
+})
+
 test('a saved file of another form is refused', () => {
   const service = { name: 'web', number: 1e9, hosts: 1 }
   const files = [
