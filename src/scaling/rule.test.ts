@@ -174,6 +174,12 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     expect(new Set(site.run(100))).toEqual(new Set([5]))
   })
 
+  test('a fixed number is at its maximum, so waiting requests are a trouble there, too', () => {
+    const site = Object.assign(new Site(kind, { min: 6, max: 6 }), { rate: 150 })
+    site.run(60)
+    expect(site.advice).toMatchObject({ reason: { code: 'fixed' }, troubles: ['at-max'] })
+  })
+
   test('being at max while requests wait is a trouble', () => {
     const site = Object.assign(settled(kind, { max: 6 }), { rate: 150 })
     site.run(60)

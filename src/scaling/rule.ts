@@ -212,7 +212,7 @@ export class ScalingRule {
     return Math.max(Math.min(need, needMax), Math.min(byTrial, trialMax))
   }
 
-  #doRequestsWait(mean: Sample, second: Second, { concurrency }: RuleSettings): boolean {
+  #doRequestsWait(mean: Sample, second: Second, { min, max, concurrency }: RuleSettings): boolean {
     const isCrowded = second.ready > 0 && mean.inFlight > (concurrency ?? 2) * mean.ready
     // A queue inside a server shows when more requests come than end. It lasts until the pile is gone.
     if (!isCrowded || mean.inFlight < (this.#pileStart ?? 0)) this.#pileStart = undefined
@@ -220,15 +220,16 @@ export class ScalingRule {
     else if (this.#waitSeconds < WAIT_SECONDS) this.#pileStart = undefined
     if (second.ready > 0 && (second.queued ?? 0) > 0) return true
     const isLimitKnown = concurrency !== undefined || mean.busy >= FULL_SHARE * mean.ready
-    return isCrowded && (isLimitKnown || this.#pileStart !== undefined)
+    // Event streams pile up, too. So a pile only explains why a number that may rise does not.
+    return isCrowded && (isLimitKnown || (min < max && this.#pileStart !== undefined))
   }
 
   #troubles(second: Second, settings: RuleSettings, isFull: boolean): DemandTrouble[] {
     const doWait = this.#waitSeconds >= WAIT_SECONDS
     const isIdle = meanOf(this.#samples, WAIT_SECONDS).idle === 1
-    if (settings.min === settings.max) return []
     if (doWait && second.areHostsBusy === true) return ['hosts-busy']
-    if (isFull && (this.#trial?.secondsInVain ?? 0) >= FULL_SECONDS) return ['no-help']
+    if (isFull && settings.min < settings.max && (this.#trial?.secondsInVain ?? 0) >= FULL_SECONDS)
+      return ['no-help']
     if (doWait && second.ready >= settings.max && this.#wanted === settings.max) return ['at-max']
     return doWait && isIdle && settings.concurrency === undefined ? ['needs-concurrency'] : []
   }
