@@ -21,8 +21,8 @@ function readSecond(hasTrouble: boolean) {
   const readAccessLine = () => ({ atMs: parsedLines++ }) as AccessRecord
   const reader = new AccessLogReader({ readLogs }, { writesAccessLog: () => true, readAccessLine })
   end = 10_000 * LINE_BYTES
-  const { any, errors } = reader.read(hasTrouble) ?? {}
-  const [requests, failed] = [any, errors].map(sample =>
+  const { all, errors } = reader.read(hasTrouble) ?? {}
+  const [requests, failed] = [all, errors].map(sample =>
     Math.round((sample?.requests.length ?? 0) * (sample?.weight ?? 0)),
   )
   return { requests, failed, readLines, parsedLines }

@@ -16,7 +16,7 @@ export interface LoggedRequests {
   /** The requests with a complete answer and a status 5xx. */
   readonly errors: LogSample
   /** Requests of any kind, for their times. */
-  readonly any: LogSample
+  readonly all: LogSample
 }
 
 /** A line is in the log a moment after HAProxy has counted its request. */
@@ -70,7 +70,7 @@ export class AccessLogReader {
         lines.filter(text => ERROR.test(text)),
         needsAll ? weight : 1,
       ),
-      any: sampleOf(lines, weight),
+      all: sampleOf(lines, weight),
     }
   }
 

@@ -53,7 +53,7 @@ export class PoolSampler {
       pools,
       earlyEnds: logged?.earlyEnds ?? [],
       timed: logged && timedIn(logged, this.#poolOf).filter(({ pool }) => pools.has(pool)),
-      isSampled: (logged?.any.weight ?? 1) > 1,
+      isSampled: (logged?.all.weight ?? 1) > 1,
     }
   }
 
@@ -152,8 +152,8 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
 }
 
 /** A request that fails has no answer time. Otherwise a site that answers only 503 would look quick. */
-function timedIn({ any }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
-  const answered = any.requests.filter(request => {
+function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
+  const answered = all.requests.filter(request => {
     const { status, ending, server, bodyMs } = request
     const isGood = status >= 100 && status < 500 && !isFailedCall(request)
     return isGood && server !== undefined && (ending === '--' || bodyMs !== undefined)
@@ -163,7 +163,7 @@ function timedIn({ any }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
     if (pool === undefined) return []
     return requests.map(({ address, durationMs, bodyMs = 0 }) => {
       const ms = Math.max(0, durationMs - bodyMs)
-      return { pool, address, ms, bucket: bucketOf(ms), weight: any.weight }
+      return { pool, address, ms, bucket: bucketOf(ms), weight: all.weight }
     })
   })
 }
