@@ -68,7 +68,7 @@ export type CodedMessage =
   /** A replica is ready on its host, but balancers do not use it. */
   | { readonly code: 'replica-unreachable' }
   /** The service is ready, and its previous instance was not well. */
-  | { readonly code: 'service-replaced'; readonly agoMs: number; readonly cause: ReplaceCause }
+  | { readonly code: 'service-replaced'; readonly cause: ReplaceCause }
   /** A new instance is near its `mem_limit` at once, or with `lastedMs` soon. */
   | (MemoryUse & { readonly code: 'service-too-large' })
   /** The service is ready again after a recent crash. */

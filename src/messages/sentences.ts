@@ -141,8 +141,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'service-adopted': 'kept running while there was no agent',
   'service-restarted': ({ agoMs, failure }) =>
     say`was started again ${age(agoMs)} ago, after: ${failure}`,
-  'service-replaced': ({ agoMs, cause }) =>
-    say`was replaced ${age(agoMs)} ago${ifKnown`, because ${replaceCauseText(cause)}`}`,
+  'service-replaced': ({ cause }) => say`was replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
   'service-too-large': ({ bytes, limitBytes, lastedMs }) =>
     lastedMs !== undefined
       ? say`is replaced again and again. The last instance used ${size(bytes)} of memory after only ${age(lastedMs)}, and \`mem_limit\` is ${size(limitBytes)}. Raise \`mem_limit\`, or look for a leak`

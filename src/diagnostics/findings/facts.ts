@@ -89,7 +89,7 @@ export const SERVICE = row({
   /** The last failure as a code, and the line of output that explains it. */
   failureCode: optional(text(SHORT_MAX) as JsonField<ServiceReason['code']>, 0),
   errorLine: optional(text(), 0),
-  /** For example `was replaced 3 s ago, because it hung`. */
+  /** For example `was replaced, because it hung`. */
   replacement: optional(text(), 0),
   /** Says that the instance was near its `mem_limit` right after its start, or that instances reach it again and again. */
   tooLarge: optional(text(), 0),

@@ -335,7 +335,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'replaced',
     'ok',
-    service({ replacement: 'was replaced 2 s ago, because it hung' }, {}),
+    service({ replacement: 'was replaced, because it hung' }, {}),
     ['app on', 'because it hung'],
   ],
   [
@@ -857,7 +857,8 @@ test('failed requests name the crash of a replica that is ready again, and say t
   const causeAfter = (stateAgeMs: number) => {
     const crashed = { ...SERVICE, pool: 'web', stateAgeMs, restarts: 2, failure: 'out of memory' }
     const warning = { code: 'requests-fail', pool: 'web', failed: 2 } as const
-    const about = { facts: { ...FACTS, services: [crashed] }, name: 'web', warning }
+    const services = [crashed, { ...crashed, node: 'another', stateAgeMs: stateAgeMs + 1 }]
+    const about = { facts: { ...FACTS, services }, name: 'web', warning }
     return causeOf({ code: 'requests-fail', severity: 'wrong', about })
   }
   expect(causeAfter(3_000)).toContain('has crashed: out of memory. That repeats: 2 restarts so far')

@@ -24,6 +24,7 @@ interface Traffic {
   readonly requests?: number
   readonly failed?: number
   readonly waiting?: number
+  readonly isAsleep?: boolean
   readonly backup?: number
   readonly hangs?: boolean
   readonly status?: number
@@ -106,7 +107,12 @@ function balancer(name = 'lb-1') {
       )
       const facts = factsOf(second, tracker.traffic.warnings())
       const waitingPools = second.waiting ? ['web'] : []
-      const state = { sleepingPools: [], waitingPools, unheard: second.unheard ?? [], newFailures: 0 }
+      const state = {
+        sleepingPools: second.isAsleep ? ['web'] : [],
+        waitingPools,
+        unheard: second.unheard ?? [],
+        newFailures: 0,
+      }
       harm = {
         ...tracker.judge({ atMs, facts, findings: findingsOf(facts), ...state }),
         balancer: name,
@@ -125,6 +131,18 @@ test('"All is well" needs an answered request, and an idle site raises no alarm'
   expect(after(1, { requests: 1 })).toBe('none: All is well.')
   expect(after(60, { requests: 0 })).toBe(idle)
   expect(after(1, { requests: 0, servers: { 'web-2': HANGS } })).not.toContain('not affected')
+})
+
+test('the wait for a first replica is no harm, but all of it counts if the start takes too long', () => {
+  const { after } = balancer()
+  const waking = { requests: 0, waiting: 1, isAsleep: true }
+  after(1, { requests: 0, isAsleep: true })
+  after(10, waking)
+  expect(after(1, { requests: 1 })).toBe('none: All is well.')
+  after(1, { requests: 0, isAsleep: true })
+  after(10, waking)
+  after(2, { requests: 0, waiting: 1, servers: ALL_DOWN })
+  expect(after(20, { requests: 1 })).toMatch(/waited for 12 s/)
 })
 
 test('the headline does not say that users are not affected while a site of labels gets a 503', () => {

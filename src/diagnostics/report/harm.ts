@@ -99,6 +99,8 @@ export class HarmTracker {
   #sleepingPools: readonly string[] = []
   /** Pools that sleep, or have just woken. A wait is counted up to a second after its end. */
   #excusedPools = new Set<string>()
+  /** By pool: the seconds that requests have waited for its first replica. They count if its start then goes wrong. */
+  readonly #excusedSeconds = new Map<string, number>()
   /** The last trouble with a known cause that users have not noticed. */
   #unnoticed: { readonly harm: BalancerHarm; readonly untilMs: number } | undefined
   #named: MergedFinding | undefined
@@ -189,10 +191,15 @@ export class HarmTracker {
     )
     for (const [pool, { failed, hasWaited }] of hurt) {
       const incident = this.#incidents.ofPool(pool, atMs)
-      incident.waitedSeconds += Number(hasWaited && !excused.has(pool))
+      if (hasWaited && !excused.has(pool))
+        incident.waitedSeconds += 1 + (this.#excusedSeconds.get(pool) ?? 0)
       incident.failed += failed
       if (failed > 0) incident.failedMs = { first: incident.failedMs?.first ?? atMs, last: atMs }
     }
+    for (const pool of new Set([...waited, ...this.#excusedSeconds.keys()]))
+      if (waited.includes(pool) && excused.has(pool))
+        this.#excusedSeconds.set(pool, 1 + (this.#excusedSeconds.get(pool) ?? 0))
+      else this.#excusedSeconds.delete(pool)
     // The log can have a request a second after the counters.
     for (const [pool, { failures }] of pools)
       for (const { status, count } of failures) {

@@ -29,7 +29,8 @@ export class RequestCauses {
       const [first] = group
       if (first === undefined) return []
       const requests = byFrequency(group, nameOf).flatMap(same => same.slice(0, 1).map(nameOf))
-      const tookMs = Math.min(...group.map(({ durationMs }) => durationMs))
+      // A client's timeout of 3 s is logged as 2,998 ms, and sentences round down.
+      const tookMs = Math.min(...group.map(({ durationMs }) => Math.round(durationMs / 100) * 100))
       return [{ code: first.code, pool: first.pool, requests: requests.slice(0, 3), tookMs }]
     })
   }

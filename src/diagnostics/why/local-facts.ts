@@ -47,7 +47,7 @@ export function replacementOf({ state, replaceCause, replaced }: ServiceStatus, 
   if (state !== 'ready') return undefined
   if (replaceCause !== undefined) return { code: 'being-replaced', cause: replaceCause } as const
   if (replaced === undefined || stateAgeMs > RECENT_MS) return undefined
-  return { code: 'service-replaced', agoMs: stateAgeMs, cause: replaced } as const
+  return { code: 'service-replaced', cause: replaced } as const
 }
 
 function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {

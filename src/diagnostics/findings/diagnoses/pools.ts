@@ -1,5 +1,4 @@
 /** Diagnoses of a pool and its requests. */
-import { sumOf } from '../../../base/index.ts'
 import { age, count, ifKnown, say, toSentence } from '../../../messages/index.ts'
 import { type Case, poolText } from '../cases.ts'
 import { type Diagnosis, has, type Headline, is, warningSentence } from './diagnosis.ts'
@@ -138,7 +137,7 @@ function recentCrash({ facts, name: pool }: Case): string | undefined {
   )
   const [last] = crashed.toSorted((a, b) => a.stateAgeMs - b.stateAgeMs)
   if (last === undefined || last.stateAgeMs > CRASH_AGE_MS_MAX) return undefined
-  const restarts = sumOf(crashed, 'restarts')
+  const { restarts } = last
   const repeats = restarts > 1 ? say`. That repeats: ${count(restarts, 'restart')} so far` : ''
   return say`${last.name} on ${last.node} has crashed: ${last.failure}${repeats}`
 }

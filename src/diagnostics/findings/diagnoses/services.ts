@@ -37,8 +37,8 @@ export const SERVICE_DIAGNOSES = {
     isCertain: true,
     sentence: tooLargeSentence,
     headline: {
-      present: ['needs a higher mem_limit', 'need a higher mem_limit'],
-      past: 'needed a higher mem_limit',
+      present: ['has a mem_limit that is too low', 'have a mem_limit that is too low'],
+      past: 'had a mem_limit that was too low',
     },
     cause: tooLargeSentence,
     advice: ({ service }) => [say`Raise mem_limit in muster.yaml on ${service?.node}.`, 'muster apply'],
