@@ -9,6 +9,7 @@ export {
   isPrivate,
   parseHostPort,
 } from './address.ts'
+export { type Backoff, backoffMs } from './backoff.ts'
 export { type Clock, sleep, systemClock, type Timer } from './clock.ts'
 export type { Deps } from './deps.ts'
 export { parseDuration, writeDuration } from './duration.ts'
@@ -59,6 +60,9 @@ export {
   temporaryStorageOf,
   uniqueHostName,
 } from './drivers/container.ts'
+export { runHook } from './drivers/hook.ts'
+export { type RunningScript, runScript, type ScriptCall, type ScriptResult } from './drivers/script.ts'
+export { StateFile } from './drivers/state-file.ts'
 export { readRegularFile } from './drivers/regular-file.ts'
 export {
   freePort,

@@ -2,10 +2,19 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { type Clock, identify, isAlive, type Log, silentLog, systemClock } from '../base/index.ts'
+import {
+  type Clock,
+  identify,
+  isAlive,
+  type Log,
+  type RunningScript,
+  runScript,
+  type ScriptCall,
+  type ScriptResult,
+  silentLog,
+  systemClock,
+} from '../base/index.ts'
 import type { MemberEvent, QueryEvent, SerfMember, UserEvent } from '../serf/index.ts'
-import { runScript } from './drivers/script.ts'
-import { type RunningScript, type ScriptCall, type ScriptResult } from './drivers/script.ts'
 import { EventHandlers, type EventHandlersOptions } from './event-handlers.ts'
 import { parseHandler } from './handler-spec.ts'
 import { scriptEnvironment, scriptInput } from './script-input.ts'

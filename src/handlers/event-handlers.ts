@@ -1,4 +1,15 @@
-import { type Clock, componentLog, groupBy, type Log, messageOf, type Scope } from '../base/index.ts'
+import {
+  type Clock,
+  componentLog,
+  groupBy,
+  type Log,
+  messageOf,
+  type RunningScript,
+  runScript,
+  type Scope,
+  type ScriptCall,
+  type ScriptResult,
+} from '../base/index.ts'
 import {
   coalesceEvents,
   type Engine,
@@ -6,7 +17,6 @@ import {
   matchesFilter,
   type SerfEvent,
 } from '../serf/index.ts'
-import { type RunningScript, runScript, type ScriptCall, type ScriptResult } from './drivers/script.ts'
 import { type HandlerSpec, parseHandler } from './handler-spec.ts'
 import { scriptEnvironment, scriptInput } from './script-input.ts'
 

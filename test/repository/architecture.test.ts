@@ -201,7 +201,6 @@ const order: Record<string, readonly string[]> = {
   memberlist: ['wire', '.', 'drivers'],
   serf: ['.', 'keys', 'core', 'snapshot', 'rpc', 'remote', 'drivers'],
   joining: ['.', 'mdns'],
-  handlers: ['drivers', '.'],
   outbound: ['.', 'drivers'],
   logs: ['.', 'drivers'],
   docker: ['.', 'drivers'],

@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { deferred, hasCode, messageOf } from '../../base/index.ts'
+import { hasCode, messageOf } from '../errors.ts'
+import { deferred } from '../timeout.ts'
 
 export interface ScriptCall {
   readonly script: string

@@ -1,0 +1,57 @@
+import type { Clock } from '../clock.ts'
+import { messageOf } from '../errors.ts'
+import { formatAge, quoteLine } from '../format.ts'
+import { hideSecrets } from '../secrets.ts'
+import { runScript } from './script.ts'
+
+/** One run of a command line from the configuration, such as `failover.hook`. */
+export interface HookCall {
+  /** Runs with `/bin/sh -c`, as the agent's user. */
+  readonly command: string
+  /** Variables besides those of the agent. Their control characters become spaces, because members choose some values. */
+  readonly env?: Readonly<Record<string, string>>
+  /** The text for stdin. Default: none. */
+  readonly input?: string
+  /** After this time, the command and its children are killed. Default: 30 s. */
+  readonly timeoutMs?: number
+  /** An abort kills the command and its children. */
+  readonly signal?: AbortSignal
+}
+
+const TIMEOUT_MS = 30_000
+
+/**
+ * Runs an operator's command once. Never rejects. The caller decides about a retry, with `backoffMs`.
+ * @returns undefined after exit status 0. Otherwise the problem, with the last line of the output and without
+ * secrets, such as `exit status 7: "curl: Failed to connect"`
+ */
+export async function runHook(call: HookCall, clock: Clock): Promise<string | undefined> {
+  const { command, env = {}, input = '', timeoutMs = TIMEOUT_MS, signal } = call
+  if (signal?.aborted) return 'cancelled'
+  const printable = Object.entries(env).map(([name, value]) => [name, value.replaceAll(/\p{C}/gu, ' ')])
+  const script = runScript({
+    script: command,
+    env: Object.fromEntries(printable),
+    input: Buffer.from(input),
+  })
+  let killedBecause: string | undefined
+  const kill = (because: string) => {
+    killedBecause ??= because
+    script.kill('SIGKILL')
+  }
+  const cancel = () => kill('cancelled')
+  const timer = clock.after(timeoutMs, () => kill(`killed after ${formatAge(timeoutMs)}`))
+  signal?.addEventListener('abort', cancel)
+  try {
+    const result = await script.ended
+    if (result.exitStatus === 0) return undefined
+    const how = killedBecause ?? result.signal ?? `exit status ${result.exitStatus}`
+    const lastLine = Buffer.from(result.output).toString().trim().split('\n').at(-1) ?? ''
+    return [how, quoteLine(hideSecrets(lastLine))].filter(Boolean).join(': ')
+  } catch (failure) {
+    return messageOf(failure)
+  } finally {
+    timer.cancel()
+    signal?.removeEventListener('abort', cancel)
+  }
+}
