@@ -272,6 +272,29 @@ test('a deploy starts its canary on the host that has too few, and ends with an 
   expect((await pidsOn(first)).filter(pid => !before.includes(pid))).toHaveLength(2)
 })
 
+test('a deploy ends with an even spread on new hosts, right after a power cut and a drain', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const ring = new Ring(tier, 3, { scale: 3 })
+  await ring.untilServing(3)
+  const [first, second, third] = ring.hosts as [TierAgent, TierAgent, TierAgent]
+  await ring.signal(first, await pidsOn(first), 'KILL')
+  await until(async () => (await pidsOn(second, third)).length === 3)
+  const booted = tier.startAgain(first.name, 2)
+  await tier.ask(ring.lb, 'drain', second.name, '--timeout', '2m')
+  await tier.signal(second.name, 'TERM')
+  await second.process.exited
+  const hosts = [booted, tier.startAgain(second.name, 3), third]
+  await tier.ask(ring.lb, 'drain', '--undo', second.name)
+  await ring.untilServing(3, hosts)
+
+  ring.putVersion('v2')
+  await tier.ask(ring.lb, ...EVERYWHERE, '0')
+  await ring.untilServing(3, hosts)
+  expect(await Promise.all(hosts.map(async host => (await pidsOn(host)).length))).toEqual([1, 1, 1])
+})
+
 test('a version that does not start replaces nothing, and no replica moves until a deploy is complete', {
   tags: 'long',
 }, async () => {
