@@ -40,6 +40,9 @@ const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
  */
 export const PATIENT_CHECK = { http: '/', timeout: '10s' }
 
+/** The ring key of the agents of `Tier.open`. */
+export const RING_KEY = Buffer.alloc(32, 46).toString('base64')
+
 /** The ports of a tier. Each part listens on the address of its host. */
 export interface Ports {
   readonly site: number
@@ -68,6 +71,8 @@ export class Tier implements AsyncDisposable {
   readonly agents = new Map<string, RingAgent>()
   /** Flags that `launch` gives to each agent. */
   flags: readonly string[] = []
+  /** The ring key of the next agents, unless they name their own. Undefined: they have none. */
+  defaultKey: string | undefined
   /** The Node that runs the next agents. */
   node = process.execPath
   /** The `bin/muster` that starts the next agents. */
@@ -85,12 +90,13 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Opens a tier for a test. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
+   * Opens a tier for a test. Its agents have a ring key. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
    * @param hosts end with the tier. Default: loopback addresses
    */
   static async open(hosts?: TierHosts): Promise<Tier> {
     const tier = new Tier(hosts ?? (await Loopback.open()))
     tier.webapp = PLAIN_WEBAPP
+    tier.defaultKey = RING_KEY
     return tier
   }
 
@@ -189,6 +195,8 @@ export class Tier implements AsyncDisposable {
     const program = kind === 'serf' ? [programPath('serf')] : [this.node, this.program]
     const own = ['agent', `-node=${name}`, `-bind=${address}`, `-rpc-addr=${rpc}`]
     const flags = [...this.flags, ...(kind === 'serf' ? joiningPatiently(given) : given)]
+    const hasKey = flags.some(flag => /^--?(encrypt|keyring-file)\b/.test(flag))
+    if (this.defaultKey !== undefined && !hasKey) own.push(`-encrypt=${this.defaultKey}`)
     const files = join(this.directory, `${name}.${host}`)
     const places = { MUSTER_STATE_DIR: `${files}/s`, MUSTER_RUN_DIR: `${files}/r` }
     const started = this.run(name, [...program, ...own, ...flags], { ...places, ...env }, host)
@@ -244,11 +252,14 @@ export class Tier implements AsyncDisposable {
   ): TierAgent {
     const directory = join(this.directory, name)
     mkdirSync(directory, { recursive: true })
+    // With `engine: serf`, the real Serf agent has the key.
+    const hasKey = ['keyring', 'engine'].some(setting => setting in (config.cluster ?? {}))
     const whole = {
       ...config,
       node: { name, ...config.node },
       cluster: {
         bind: this.gossip(host),
+        encrypt: hasKey ? undefined : this.defaultKey,
         ...config.cluster,
       },
       state_dir: join(directory, 's'),

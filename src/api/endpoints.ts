@@ -18,6 +18,9 @@ export type EndpointFor<Caller> = {
       : never
 }[Endpoint]
 
+/** The endpoints that one agent may ask of another. */
+export type PeerEndpoint = EndpointFor<'ring'> | EndpointFor<'balancer'>
+
 /** The parameters of a request, and its `body` if it has one. */
 export type RequestOf<E extends Endpoint> = (Routes[E] extends { query: infer Query extends z.ZodType }
   ? Infer<Query>

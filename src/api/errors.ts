@@ -30,6 +30,33 @@ export class ApiResponseError extends MusterError {
   }
 }
 
+/** Another agent does not answer, or refuses the connection. Nothing is known about its host. */
+export class PeerUnreachableError extends MusterError {
+  readonly code = 'API_PEER_UNREACHABLE'
+}
+
+/** The answer of another agent is too large, or does not fit its schema. No part of it was used. */
+export class InvalidAnswerError extends MusterError {
+  readonly code = 'API_INVALID_ANSWER'
+  constructor(node: string, problem: string) {
+    super(`the agent of ${node} has sent an invalid answer: ${problem}`)
+  }
+}
+
+/** This agent lacks the key for asking other agents. Nothing was sent. */
+export class KeyNeededError extends MusterError {
+  readonly code = 'API_KEY_NEEDED'
+  readonly key: 'ring' | 'balancer'
+  constructor(key: 'ring' | 'balancer') {
+    super(
+      key === 'ring'
+        ? 'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT'
+        : 'balancers ask each other for this only with a balancer key. Make one with muster keygen, and write it as cluster.balancer_key into muster.yaml of every balancer',
+    )
+    this.key = key
+  }
+}
+
 /** The API cannot listen on the TCP address. Nothing is left open. */
 export class ApiListenError extends MusterError {
   readonly code = 'API_LISTEN'
@@ -60,4 +87,10 @@ export class RefusedError extends MusterError {
 /** Nothing was found for the name in the request, or no balancer answered. */
 export class NotFoundError extends MusterError {
   readonly code = 'API_NOT_THERE'
+}
+
+/** Returns the error that an agent's answer with this HTTP status stands for. */
+export function errorOfStatus(status: number, message: string): Error {
+  if (status === 409) return new RefusedError(message)
+  return status === 404 ? new NotFoundError(message) : new ApiResponseError(status, message)
 }

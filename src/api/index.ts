@@ -14,6 +14,7 @@ export type {
   Endpoint,
   EndpointFor,
   Handlers,
+  PeerEndpoint,
   RawAnswer,
   RawRequest,
   RequestOf,
@@ -22,7 +23,10 @@ export {
   AgentUnreachableError,
   ApiListenError,
   ApiResponseError,
+  InvalidAnswerError,
+  KeyNeededError,
   NotFoundError,
+  PeerUnreachableError,
   RefusedError,
 } from './errors.ts'
 export { headlineOf } from './headline.ts'

@@ -1,12 +1,12 @@
-import type { ClientRequestOf, Endpoint, RawRequest } from './endpoints.ts'
+import type { ClientRequestOf, Endpoint, RawRequest, RequestOf } from './endpoints.ts'
 
 /** Writes the parameters of a request into its path. Leaves out those that are undefined or false. */
 export function toRawRequest<E extends Endpoint>(
   endpoint: E,
-  request?: ClientRequestOf<E>,
+  request?: ClientRequestOf<E> | RequestOf<E>,
 ): RawRequest {
   const [method = '', path = ''] = endpoint.split(' ')
-  const { body, ...params }: { readonly [name: string]: unknown } = { ...request }
+  const { body, ...params }: { readonly [name: string]: unknown } = { ...(request as object) }
   const query = new URLSearchParams()
   for (const [name, value] of Object.entries(params))
     if (value !== undefined && value !== false) query.set(name, value === true ? '1' : String(value))

@@ -1,8 +1,8 @@
 import type * as z from 'zod'
-import { hasCode, type Log, messageOf, MusterError } from '../base/index.ts'
-import type { AddressList } from './answers/index.ts'
-import type { ApiBackend, RawAnswer, Sender } from './endpoints.ts'
-import { ApiResponseError, NotFoundError, RefusedError } from './errors.ts'
+import { type Log, messageOf, MusterError } from '../base/index.ts'
+import type { AddressList, ErrorAnswer } from './answers/index.ts'
+import type { ApiBackend, RawAnswer, RawRequest, Sender } from './endpoints.ts'
+import { ApiResponseError, errorOfStatus, NotFoundError, RefusedError } from './errors.ts'
 import type { Route } from './route.ts'
 
 /** A request that a server has received. */
@@ -18,6 +18,9 @@ type Handler = (request: object, sender: Sender) => unknown
 
 /** Errors that the user can solve, with their HTTP status. 422: the configuration is wrong. */
 const USER_ERRORS: Readonly<Record<string, number>> = {
+  API_KEY_NEEDED: 409,
+  API_PEER_UNREACHABLE: 502,
+  API_INVALID_ANSWER: 500,
   CONFIG_INVALID: 422,
   BALANCER_CONFIG: 422,
   BALANCER_TEMPLATE: 422,
@@ -51,6 +54,23 @@ export async function respond(
       log.error({ path: request.path, error: messageOf(error) }, 'a request to the API failed')
     return errorAnswer(status ?? 500, messageOf(error))
   }
+}
+
+/**
+ * Answers a request of this agent to itself, with the same checks and errors as for another agent.
+ * @throws RefusedError, NotFoundError or ApiResponseError
+ */
+export async function respondToSelf(
+  route: Route,
+  { method, path: url, body }: RawRequest,
+  backend: ApiBackend | undefined,
+  log: Log,
+): Promise<unknown> {
+  const [path = '', search] = url.split('?', 2)
+  const request = { method, path, query: new URLSearchParams(search), readBody: async () => body }
+  const answer = await respond(route, request, backend, log)
+  if (answer.status === 200) return answer.body
+  throw errorOfStatus(answer.status, (answer.body as ErrorAnswer).error)
 }
 
 /**
@@ -123,6 +143,5 @@ function statusOf(error: unknown): number | undefined {
   if (error instanceof ApiResponseError) return error.status
   if (error instanceof RefusedError) return 409
   if (error instanceof NotFoundError) return 404
-  if (hasCode(error, 'API_PEER_UNREACHABLE')) return 502
   return error instanceof MusterError ? USER_ERRORS[error.code] : undefined
 }

@@ -26,6 +26,8 @@ export interface Route {
    * does not import them, which saves each agent 3 MiB.
    */
   readonly answer: keyof typeof answers
+  /** Another agent's answer is refused if it is longer, before it is parsed. Default: 16 KiB. */
+  readonly answerBytesMax?: number
   /** Default: JSON. `metrics`: Prometheus's text. `events`: server-sent events, each of which is an `answer`. */
   readonly format?: 'metrics' | 'events'
   /** Other nodes have no handler for the route, and say that they are not a balancer. */

@@ -8,6 +8,8 @@ import { DEPLOY_ENDS, HISTORY_KINDS, RANGES, ROLES, WATCH_MS_MAX } from './answe
 import * as params from './params.ts'
 import type { Route } from './route.ts'
 
+const KIB = 1024
+const MIB = 1024 * KIB
 const EVENTS_WAIT_MS_MAX = 30_000
 /** Another agent may pass the request on. This wait must end before that agent's time limit. */
 const LOGS_WAIT_MS_MAX = 5_000
@@ -57,11 +59,13 @@ export const ROUTES = {
     summary: 'Returns the state of this node, its services and its pools.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
     answer: 'AgentStatus',
+    answerBytesMax: 2 * MIB, // 1000 servers take 0.2 MB
   },
   'GET /v1/host': {
     summary: 'Measures what this host and its services use.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
     answer: 'HostReport',
+    answerBytesMax: 256 * KIB,
   },
   'GET /v1/members': {
     summary: 'Lists the members of the ring.',
@@ -109,6 +113,7 @@ export const ROUTES = {
         ),
     }),
     answer: 'LogPage',
+    answerBytesMax: 4 * MIB, // a page has 256 KiB of text, and JSON needs up to 6 bytes for one
     showsSecrets: true,
   },
   'GET /v1/history': {
@@ -158,6 +163,7 @@ export const ROUTES = {
     rights: ['socket', 'viewer', 'operator', 'ring'],
     query: z.object({ at: params.time.describe('A time in the last hour. Default: now.') }),
     answer: 'ReportMoment',
+    answerBytesMax: 2 * MIB,
     isForBalancers: true,
   },
   'GET /v1/traffic': {
@@ -182,6 +188,7 @@ export const ROUTES = {
     rights: ['socket', 'viewer', 'operator', 'ring'], // as for the access log, which has the paths
     query: z.object({ range, pool: shownPool }),
     answer: 'FailureList',
+    answerBytesMax: 64 * KIB,
     isForBalancers: true,
   },
   'GET /v1/hosts': {
@@ -263,6 +270,7 @@ export const ROUTES = {
     summary: 'Lists the shared addresses. A node that is not a balancer asks the balancers.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
     answer: 'AddressList',
+    answerBytesMax: 64 * KIB,
   },
   'POST /v1/move-address': {
     summary:
@@ -327,6 +335,7 @@ export const ROUTES = {
     rights: ['socket', 'viewer', 'operator', 'ring'],
     query: z.object({ service }),
     answer: 'RolloutReport',
+    answerBytesMax: 512 * KIB,
   },
   'POST /v1/release': {
     summary: 'Starts the command `release` of a service.',
@@ -348,6 +357,7 @@ export const ROUTES = {
       after: params.wholeNumber().optional().describe('The number of first lines to leave out.'),
     }),
     answer: 'ReleaseReport',
+    answerBytesMax: 512 * KIB,
   },
   'DELETE /v1/release': {
     summary: 'Stops a command `release`.',
@@ -397,6 +407,7 @@ export const ROUTES = {
       ),
     }),
     answer: 'DeployReport',
+    answerBytesMax: 2 * MIB,
   },
   'POST /v1/deploy-interrupt': {
     summary:
@@ -537,6 +548,7 @@ export const ROUTES = {
     summary: "Returns this host's containers with labels, and the routes that they ask for.",
     rights: ['socket', 'ring'],
     answer: 'LabeledRouteList',
+    answerBytesMax: MIB,
   },
   'GET /v1/own-traffic': {
     summary: 'Returns one second of the traffic of this balancer alone, for the other balancers.',
@@ -549,6 +561,7 @@ export const ROUTES = {
       servers: params.flag.describe('Also returns the figures of servers.'),
     }),
     answer: 'PeerFigures',
+    answerBytesMax: MIB,
     isForBalancers: true,
     showsSecrets: true,
   },
@@ -561,6 +574,7 @@ export const ROUTES = {
       each: params.flag.describe('As for `GET /v1/figures`.'),
     }),
     answer: 'PeerFigures',
+    answerBytesMax: 2 * MIB,
     isForBalancers: true,
     showsSecrets: true,
   },
@@ -574,6 +588,7 @@ export const ROUTES = {
         .describe('Waits up to 250 ms for a report with another `version` than this.'),
     }),
     answer: 'PeerAddressReport',
+    answerBytesMax: 64 * KIB,
     isForBalancers: true,
     showsSecrets: true,
   },
@@ -582,6 +597,7 @@ export const ROUTES = {
       'Returns the settings in force that other balancers should have, too. `muster init` copies them, and `muster doctor` compares them.',
     rights: ['balancer'],
     answer: 'BalancerSettingsAnswer',
+    answerBytesMax: 512 * KIB,
     isForBalancers: true,
     showsSecrets: true,
   },
@@ -589,6 +605,7 @@ export const ROUTES = {
     summary: 'Returns the certificates with their private keys.',
     rights: ['balancer'],
     answer: 'SharedCertificates',
+    answerBytesMax: 8 * MIB, // 1000 certificates with their keys
     showsSecrets: true,
   },
 } as const satisfies Readonly<Record<`${'GET' | 'POST' | 'DELETE'} /${string}`, Route>>

@@ -2,16 +2,20 @@
  * The servers of the HTTP API: on the unix socket, for the holders of keys, and for other agents. They check
  * rights and requests by the table in `routes.ts`, and call the agent's handlers. This file loads zod.
  */
+export { checkAnswer } from './check-answer.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {
   askPeer,
   keepConnections,
   openPeerStream,
+  PeerClient,
   type RepeatedRequest,
   type RingKeys,
   startPeerApi,
 } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'
 export { metricsText } from './metrics.ts'
-export { addressesIn } from './respond.ts'
+export { addressesIn, respondToSelf } from './respond.ts'
+export type { Route } from './route.ts'
+export { ROUTES } from './routes.ts'

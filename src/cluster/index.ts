@@ -15,6 +15,7 @@ export {
   type PeerQueries,
   peerQueries,
 } from './peers/queries.ts'
+export { collectReplies, type PeerRequests, type Replies } from './peers/requests.ts'
 export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './tags/balancers.ts'
 export { type Caller, callersOf, callerTags } from './tags/callers.ts'
 export {

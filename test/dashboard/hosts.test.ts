@@ -62,6 +62,7 @@ test('muster restart --on replaces the instance of that host only', { tags: 'lon
 
 test('muster restart --on says that it needs a ring key', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
+  tier.defaultKey = undefined
   const lb = tier.balancer({}, {}, PATIENT_CHECK)
   tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])

@@ -38,6 +38,7 @@ function openTop(tier: Tier, agent: TierAgent, env: object = {}) {
 
 test('muster top follows the size of the terminal, outlives the agent, and q restores the terminal', async () => {
   await using tier = await Tier.open()
+  tier.defaultKey = undefined
   const lb = tier.balancer({}, {}, PATIENT_CHECK)
   const web = tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])

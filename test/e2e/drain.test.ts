@@ -255,6 +255,7 @@ test.concurrent('muster leave is refused for the last server and the last balanc
 
 test.concurrent('a balancer confirms the drain of its own service, also with a real Serf agent as its engine', async () => {
   await using tier = await Tier.open()
+  tier.defaultKey = undefined
   const engine = await tier.serf('lb-1', 1, ['-tag', 'role=balancer', '-profile', 'local'])
   const frontends = { http: { bind: `${tier.ip(2)}:8080`, pool: 'web' } }
   const first = tier.muster('lb-1', 2, {

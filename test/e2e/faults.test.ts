@@ -192,6 +192,7 @@ test('the pool keeps its servers when all members fail at once while the servers
 
 test('a member whose name or tags would break a configuration only raises a counter and causes a warning', async () => {
   await using tier = await Tier.open()
+  tier.defaultKey = undefined
   const balancer = tier.balancer({}, {}, PATIENT_CHECK)
   tier.backend('web-2', 2)
   await untilReady(balancer, ['web-2'])

@@ -119,6 +119,7 @@ test.concurrent('a recorded join gets no requests, and garbage is a note', async
 
 test.concurrent('an agent without a ring key warns if other hosts can reach it', async () => {
   await using tier = await Tier.open()
+  tier.defaultKey = undefined
   const agent = tier.muster('open', 1, { cluster: { bind: '0.0.0.0:0', advertise: tier.ip(1) } })
   await untilWarning(agent, 'has no ring key')
   expect(agent.process.output).toContain('has no ring key')

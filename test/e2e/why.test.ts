@@ -8,7 +8,15 @@ import { apiRequest, type WhyReport } from '../../src/api/index.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
 import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import { serf } from '../../lab/harness/members.ts'
-import { ask, poolOf, siteTemplate, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import {
+  ask,
+  poolOf,
+  RING_KEY,
+  siteTemplate,
+  Tier,
+  type TierAgent,
+  untilReady,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const LOCAL = { profile: 'local' }
@@ -239,7 +247,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     ),
   ).toBe(0)
   const twin = ['-bind', `${tier.ip(19)}:7947`, '-rpc-addr', `${tier.ip(19)}:7374`, '-node', 'm13']
-  const more = ['-tag', 'role=backend', ...tier.joinQuickly()]
+  const more = ['-tag', 'role=backend', `-encrypt=${RING_KEY}`, ...tier.joinQuickly()]
   tier.run('m13', [programPath('serf'), 'agent', ...twin, ...more], {}, 19)
   expect(await says(lb, 'm13', /^m13 is not in pool web: m18 already has \S+\.19:3000;/)).toBe(1)
   const slot = (await poolOf(lb)).find(({ name }) => name === 'm19')?.slot ?? ''
@@ -594,6 +602,7 @@ test.concurrent('muster why tells a balancer that is cut off from members that f
     '-bind=127.0.0.5:7946',
     '-rpc-addr=127.0.0.5:7373',
     '-node=local',
+    `-encrypt=${RING_KEY}`,
     '-tag=role=backend',
     ...tier.joinQuickly(),
   ]

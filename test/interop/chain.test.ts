@@ -116,6 +116,7 @@ test('a classic template refuses a Serf agent whose name would break hand-made h
 
 test('the pool is exactly right after 60 simultaneous joins and leaves', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
+  tier.defaultKey = undefined
   await using scope = new Scope()
   const web = createServer((_request, response) =>
     response.setHeader('x-backend-name', 'all').end('here'),

@@ -1,7 +1,7 @@
 import { request } from 'node:http'
 import type { ErrorAnswer } from '../answers/index.ts'
 import type { AnswerOf, ClientRequestOf, EndpointFor } from '../endpoints.ts'
-import { AgentUnreachableError, ApiResponseError, NotFoundError, RefusedError } from '../errors.ts'
+import { AgentUnreachableError, ApiResponseError, errorOfStatus } from '../errors.ts'
 import { toRawRequest } from '../raw-request.ts'
 import { answerOf } from './answer.ts'
 
@@ -33,7 +33,7 @@ export async function apiRequest<E extends EndpointFor<'socket'>>(
     throw new AgentUnreachableError(socketPath, { cause })
   })
   if (answer.status === 200) return answer.body as AnswerOf<E>
-  throw toError(
+  throw errorOfStatus(
     answer.status,
     (answer.body as Partial<ErrorAnswer>).error ?? 'the agent refused the request',
   )
@@ -42,9 +42,4 @@ export async function apiRequest<E extends EndpointFor<'socket'>>(
 /** Returns the path of the socket for Serf's RPC, which is beside that of the API. */
 export function rpcSocketOf(socketPath: string): string {
   return `${socketPath}.rpc`
-}
-
-function toError(status: number, message: string): Error {
-  if (status === 409) return new RefusedError(message)
-  return status === 404 ? new NotFoundError(message) : new ApiResponseError(status, message)
 }

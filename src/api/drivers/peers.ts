@@ -10,22 +10,19 @@ import type { Duplex } from 'node:stream'
 import type { PeerCertificate } from 'node:tls'
 import {
   type Address,
+  type Clock,
   formatAddress,
+  hasCode,
   limitConnections,
   messageOf,
-  MusterError,
 } from '../../base/index.ts'
 import { agentAccess } from '../access.ts'
 import type { RawAnswer, RawRequest } from '../endpoints.ts'
+import { InvalidAnswerError, PeerUnreachableError } from '../errors.ts'
 import { type Received, respond } from '../respond.ts'
-import { answerOf } from './answer.ts'
+import { answerOf, UnreadableAnswerError } from './answer.ts'
 import { send } from './send.ts'
 import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
-
-/** Another agent does not answer, or refuses the connection. Nothing is known about its host. */
-export class PeerUnreachableError extends MusterError {
-  readonly code = 'API_PEER_UNREACHABLE'
-}
 
 /** The keys of the ring, the primary key first. They can change while the agent runs. */
 export interface RingKeys {
@@ -45,6 +42,10 @@ const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
 /** The longest request, `GET /v1/logs`, waits up to 5 s. */
 const ANSWER_MS_MAX = 9_000
+/** The default of a route's `answerBytesMax`. */
+const ANSWER_BYTES_MAX = 16 * 1024
+/** Node's server closes an idle connection after 5 s. The client must be first. */
+const IDLE_MS_MAX = 4_000
 
 /**
  * Serves the part of the API that other agents may use.
@@ -88,6 +89,59 @@ export async function startPeerApi(
   server.on('secureConnection', limitConnections(server, isMember))
   await listen(server, { host: address.ip, port: address.port })
   return closing
+}
+
+interface Limits {
+  /** The time for the whole answer. */
+  readonly timeoutMs: number
+  readonly bytesMax?: number | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+/** Sends requests to other agents with one key. For each agent, one idle connection stays open for 4 s. */
+export class PeerClient implements Disposable {
+  readonly #ring: RingKeys
+  readonly #clock: Clock
+  /** No session is resumed, so each connection proves the key. */
+  readonly #connections = new Agent({
+    keepAlive: true,
+    maxFreeSockets: 1,
+    timeout: IDLE_MS_MAX,
+    maxCachedSessions: 0,
+  })
+
+  constructor(ring: RingKeys, clock: Clock) {
+    this.#ring = ring
+    this.#clock = clock
+  }
+
+  /** @throws PeerUnreachableError, or InvalidAnswerError if the answer is too large or no JSON */
+  async send(node: string, address: Address, raw: RawRequest, limits: Limits): Promise<RawAnswer> {
+    const { method, path, body } = raw
+    const { timeoutMs, signal, bytesMax = ANSWER_BYTES_MAX } = limits
+    const key = this.#ring.keys[0] as Uint8Array
+    // The other agent may just be closing a kept connection. Only a GET can be sent again then.
+    const agent = method === 'GET' && this.#connections
+    const options = { ...clientOptions(address, key), method, path, agent, timeout: timeoutMs, signal }
+    let outgoing = request(options)
+    const timer = this.#clock.after(timeoutMs, () => outgoing.destroy(new Error('no answer in time')))
+    try {
+      return await answerOf(outgoing, body, bytesMax).catch((failure: unknown) => {
+        if (!outgoing.reusedSocket || !hasCode(failure, 'ECONNRESET')) throw failure
+        outgoing = request(options)
+        return answerOf(outgoing, body, bytesMax)
+      })
+    } catch (cause) {
+      if (cause instanceof UnreadableAnswerError) throw new InvalidAnswerError(node, cause.message)
+      throw new PeerUnreachableError(unreachableText(node, address, cause), { cause })
+    } finally {
+      timer.cancel()
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#connections.destroy()
+  }
 }
 
 /** The options of a request that is sent again and again. */

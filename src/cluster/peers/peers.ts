@@ -4,6 +4,7 @@ import {
   askPeer,
   keepConnections,
   openPeerStream,
+  PeerClient,
   type RepeatedRequest,
   type RingKeys,
   startPeerApi,
@@ -19,6 +20,7 @@ import {
 import type { Engine } from '../../serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
+import { type PeerRequests, peerRequests } from './requests.ts'
 
 interface PeersDeps {
   readonly clock: Clock
@@ -30,7 +32,7 @@ interface PeersDeps {
 }
 
 /** The one way to ask other agents: by a Serf query for short data, by HTTPS for long data. */
-export interface Peers extends PeerQueries {
+export interface Peers extends PeerRequests, PeerQueries {
   /** Sends a request to another agent. */
   readonly requestFrom: ApiBackend['requestFrom']
   /** Like `requestFrom`, on a connection that stays open for the next request. Undefined without a ring key. */
@@ -125,7 +127,14 @@ export async function startPeers(
       throw new RefusedError(`the agent of ${node} has answered with status ${status}`)
     return body
   }
+  const clientFor = (keys: RingKeys | undefined) =>
+    keys && api.peer_port !== false ? scope.use(new PeerClient(keys, clock)) : undefined
+  const clients = {
+    ring: clientFor(ring),
+    balancer: clientFor(ring && balancerKey && { keys: [balancerKey] }),
+  }
   return {
+    ...peerRequests({ clock, log, node: serf.local().name, backend, addressOf, clients }),
     followAddresses,
     ...peerQueries({ serf, clock, log }),
     requestFrom: ask(ring),

@@ -1,0 +1,25 @@
+import * as z from 'zod'
+import type { RawAnswer } from './endpoints.ts'
+import { errorOfStatus, InvalidAnswerError } from './errors.ts'
+import type { Route } from './route.ts'
+
+const ERROR_CHARACTERS_MAX = 1_000
+
+/**
+ * Returns the data in the answer of another agent, without the fields that the route's schema lacks.
+ * @throws InvalidAnswerError, or the error that the other agent has sent, as one line
+ */
+export async function checkAnswer(route: Route, answer: RawAnswer, node: string): Promise<unknown> {
+  if (answer.status !== 200) throw errorIn(answer, node)
+  const schema: z.ZodType = (await import('./answers/index.ts'))[route.answer]
+  // `validate` stops at the first wrong item. `parse` would list them all, with 150 times the answer's memory.
+  if (!z.validate(schema, answer.body)) throw new InvalidAnswerError(node, 'its content is wrong')
+  return schema.parse(answer.body)
+}
+
+function errorIn({ status, body }: RawAnswer, node: string): Error {
+  const text = (body as { readonly error?: unknown } | null)?.error
+  if (typeof text !== 'string' || status < 400 || status > 599)
+    return new InvalidAnswerError(node, `its status is ${status}`)
+  return errorOfStatus(status, text.slice(0, ERROR_CHARACTERS_MAX).replaceAll(/\p{Cc}+/gu, ' '))
+}

@@ -1,0 +1,94 @@
+import { expect, test } from 'vitest'
+import { type ApiBackend, RefusedError } from '../../api/index.ts'
+import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/index.ts'
+import { startPeers } from './peers.ts'
+
+const RING_KEY = Buffer.alloc(32, 1)
+const BALANCER_KEY = Buffer.alloc(32, 2)
+
+/** Starts the agents `a` and `b`, both with these handlers. @returns the peers of `a` */
+async function twoAgents(
+  scope: Scope,
+  handlers: Record<string, () => unknown>,
+  keys: { ring?: Uint8Array; balancer?: Uint8Array } = { ring: RING_KEY },
+) {
+  const port = freePort(systemRandom)
+  const memberOf = (name: string, ip: string) => ({ name, ip, port: 1, status: 'alive' })
+  const [a, b] = [memberOf('a', '127.0.0.1'), memberOf('b', '127.0.0.2')]
+  const members = [a, b, memberOf('gone', '127.0.0.3')]
+  const time = { nowMs: 0 }
+  const clock = { ...systemClock, nowMs: () => time.nowMs }
+  const start = (local: typeof a) => {
+    const cluster = { bind: { ip: local.ip, port: 1 }, balancer_key: keys.balancer }
+    const serf = { members: () => members, local: () => local } as never
+    const backend = () => ({ node: local.name, handlers }) as unknown as ApiBackend
+    const deps = { clock, log: silentLog, serf, ring: keys.ring && { keys: [keys.ring] }, backend }
+    return startPeers({ cluster, api: { peer_port: port } } as never, deps, scope)
+  }
+  await start(b)
+  return { peers: await start(a), time }
+}
+
+test('an answer arrives without the fields that its schema lacks', async () => {
+  await using scope = new Scope()
+  const { peers } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1', node: 'c' }) })
+  expect(await peers.ask('b', 'GET /v1/version', {})).toEqual({ version: '1' })
+})
+
+test.each([
+  ['too large', { version: 'x'.repeat(20_000) }],
+  ['of the wrong type', { version: 1 }],
+])('a member whose answer is %s is asked again only after a growing pause', async (_, answer) => {
+  await using scope = new Scope()
+  const askedAtMs: number[] = []
+  const { peers, time } = await twoAgents(scope, {
+    'GET /v1/version': () => {
+      askedAtMs.push(time.nowMs)
+      return answer
+    },
+  })
+  for (; time.nowMs <= 7_000; time.nowMs += 500)
+    await expect(peers.ask('b', 'GET /v1/version', {})).rejects.toMatchObject({
+      code: 'API_INVALID_ANSWER',
+    })
+  expect(askedAtMs).toEqual([0, 1_000, 3_000, 7_000])
+})
+
+test("another agent's refusal arrives as a refusal of one line", async () => {
+  await using scope = new Scope()
+  const refuse = () => Promise.reject(new RefusedError('no\nc: yes'))
+  const { peers } = await twoAgents(scope, { 'POST /v1/restart': refuse })
+  await expect(peers.ask('b', 'POST /v1/restart', { service: 'web' })).rejects.toMatchObject({
+    code: 'API_REFUSED',
+    message: 'no c: yes',
+  })
+})
+
+test('an agent without a key can ask itself, and says that it needs the key for others', async () => {
+  await using scope = new Scope()
+  const { peers } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1' }) }, {})
+  const { answers, failures } = await peers.askEach(['a', 'b'], 'GET /v1/version', {})
+  expect([...answers]).toEqual([['a', { version: '1' }]])
+  expect([...failures]).toMatchObject([['b', { code: 'API_KEY_NEEDED', key: 'ring' }]])
+})
+
+test('a request for balancers uses the balancer key', async () => {
+  const ask = async (keys: Parameters<typeof twoAgents>[2]) => {
+    await using scope = new Scope()
+    const { peers } = await twoAgents(scope, { 'GET /v1/certificates': () => ({ node: 'b' }) }, keys)
+    return await peers.ask('b', 'GET /v1/certificates', {})
+  }
+  expect(await ask({ ring: RING_KEY, balancer: BALANCER_KEY })).toEqual({ node: 'b' })
+  await expect(ask({ ring: RING_KEY })).rejects.toMatchObject({ key: 'balancer' })
+})
+
+test('a node that hangs, is gone or is unknown fails by itself', async () => {
+  await using scope = new Scope()
+  const { peers } = await twoAgents(scope, { 'GET /v1/version': () => new Promise(() => undefined) })
+  const { failures } = await peers.askEach(['b', 'gone', 'x'], 'GET /v1/version', {}, { timeoutMs: 50 })
+  expect(Object.fromEntries(failures)).toMatchObject({
+    b: { code: 'API_PEER_UNREACHABLE' },
+    gone: { code: 'API_PEER_UNREACHABLE' },
+    x: { code: 'API_NOT_THERE' },
+  })
+})

@@ -1,0 +1,182 @@
+/** Requests between agents. Each is a row of the API's table, and travels by HTTPS with a key. */
+import {
+  type AnswerOf,
+  type ApiBackend,
+  InvalidAnswerError,
+  KeyNeededError,
+  type PeerEndpoint,
+  type RequestOf,
+  toRawRequest,
+} from '../../api/index.ts'
+import { checkAnswer, type PeerClient, respondToSelf, type Route, ROUTES } from '../../api/server.ts'
+import {
+  type Address,
+  backoffMs,
+  type Clock,
+  JobQueue,
+  type Log,
+  withTimeout,
+} from '../../base/index.ts'
+
+/** The longest request, `GET /v1/logs`, waits up to 5 s. */
+const TIMEOUT_MS = 9_000
+const ASKED_AT_ONCE_MAX = 16
+/** The pause before a member is asked again after an invalid answer. */
+const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
+/** A member can invent names without end. The oldest pause is forgotten first. */
+const PAUSES_MAX = 1_000
+
+export interface AskOptions {
+  /** The time for the whole answer of one node. Default: 9 s. */
+  readonly timeoutMs?: number | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+export interface AskEachOptions<Answer> extends AskOptions {
+  /** Gets each answer at once, without a wait for slower nodes. */
+  readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
+}
+
+/** Each asked node is in one of the two maps. */
+export interface Replies<Answer> {
+  readonly answers: Map<string, Answer>
+  readonly failures: Map<string, Error>
+}
+
+/** The part of `Peers` that needs a key, except for a request to this node itself. */
+export interface PeerRequests {
+  /** False if this agent lacks the key for asking other nodes. Then `ask` throws a KeyNeededError. */
+  canAsk(endpoint: PeerEndpoint): boolean
+  /**
+   * Asks one node. The row's `rights` choose the key. The answer must fit the row's `answerBytesMax` and schema.
+   * A request to this node calls the handler, and needs neither the network nor a key.
+   * @throws KeyNeededError, PeerUnreachableError, InvalidAnswerError, NotFoundError for an unknown node,
+   * or the other handler's RefusedError, NotFoundError or ApiResponseError
+   */
+  ask<E extends PeerEndpoint>(
+    node: string,
+    endpoint: E,
+    request: RequestOf<E>,
+    options?: AskOptions,
+  ): Promise<AnswerOf<E>>
+  /** Asks several nodes, 16 at a time. Never throws. */
+  askEach<E extends PeerEndpoint>(
+    nodes: readonly string[],
+    endpoint: E,
+    request: RequestOf<E>,
+    options?: AskEachOptions<AnswerOf<E>>,
+  ): Promise<Replies<AnswerOf<E>>>
+}
+
+interface RequestDeps {
+  readonly clock: Clock
+  readonly log: Log
+  /** The name of this node. */
+  readonly node: string
+  readonly backend: () => ApiBackend | undefined
+  /** @throws NotFoundError */
+  readonly addressOf: (node: string) => Address
+  /** One client for each key that this agent has. */
+  readonly clients: Readonly<Record<'ring' | 'balancer', PeerClient | undefined>>
+}
+
+export function peerRequests(deps: RequestDeps): PeerRequests {
+  const pauses = new Pauses(deps.clock)
+  const ask: PeerRequests['ask'] = async (node, endpoint, request, options = {}) => {
+    const answer =
+      node === deps.node
+        ? askSelf(deps, endpoint, request, options)
+        : pauses.guard(`${endpoint} ${node}`, () => askOther(deps, node, endpoint, request, options))
+    return (await answer) as AnswerOf<typeof endpoint>
+  }
+  return {
+    canAsk: endpoint => deps.clients[keyFor(ROUTES[endpoint])] !== undefined,
+    ask,
+    askEach: (nodes, endpoint, request, options) =>
+      collectReplies(nodes, node => ask(node, endpoint, request, options), options?.onAnswer),
+  }
+}
+
+/** Asks a limited number of nodes at a time, and sorts the results. */
+export async function collectReplies<Answer>(
+  nodes: readonly string[],
+  ask: (node: string) => Promise<Answer>,
+  onAnswer?: (node: string, answer: Answer) => void,
+): Promise<Replies<Answer>> {
+  const replies: Replies<Answer> = { answers: new Map(), failures: new Map() }
+  const queue = new JobQueue(ASKED_AT_ONCE_MAX)
+  const askOne = async (node: string) => {
+    try {
+      const answer = await ask(node)
+      onAnswer?.(node, answer)
+      replies.answers.set(node, answer)
+    } catch (failure) {
+      replies.failures.set(node, failure as Error)
+    }
+  }
+  await Promise.all([...new Set(nodes)].map(node => queue.run(() => askOne(node))))
+  return replies
+}
+
+function askSelf<E extends PeerEndpoint>(
+  { clock, log, node, backend }: RequestDeps,
+  endpoint: E,
+  request: RequestOf<E>,
+  { timeoutMs = TIMEOUT_MS, signal = new AbortController().signal }: AskOptions,
+): Promise<unknown> {
+  const answer = respondToSelf(ROUTES[endpoint], toRawRequest(endpoint, request), backend(), log)
+  const timeoutError = () => new Error(`the agent of ${node} has not answered in time`)
+  return withTimeout(answer, { clock, timeoutMs, signal, timeoutError })
+}
+
+async function askOther<E extends PeerEndpoint>(
+  { addressOf, clients }: RequestDeps,
+  node: string,
+  endpoint: E,
+  request: RequestOf<E>,
+  { timeoutMs = TIMEOUT_MS, signal }: AskOptions,
+): Promise<unknown> {
+  const route: Route = ROUTES[endpoint]
+  const address = addressOf(node)
+  const client = clients[keyFor(route)]
+  if (client === undefined) throw new KeyNeededError(clients.ring ? 'balancer' : 'ring')
+  const limits = { timeoutMs, signal, bytesMax: route.answerBytesMax }
+  const answer = await client.send(node, address, toRawRequest(endpoint, request), limits)
+  return await checkAnswer(route, answer, node)
+}
+
+function keyFor({ rights }: Route): 'ring' | 'balancer' {
+  return rights.includes('ring') ? 'ring' : 'balancer'
+}
+
+/** Keeps a member with invalid answers from using up this agent's time. */
+class Pauses {
+  readonly #clock: Clock
+  readonly #pauses = new Map<string, { count: number; untilMs: number; error: InvalidAnswerError }>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Calls `ask`. During a pause, throws the last error again instead. */
+  async guard(name: string, ask: () => Promise<unknown>): Promise<unknown> {
+    const pause = this.#pauses.get(name)
+    if (pause !== undefined && this.#clock.nowMs() < pause.untilMs) throw pause.error
+    try {
+      const answer = await ask()
+      this.#pauses.delete(name)
+      return answer
+    } catch (error) {
+      if (error instanceof InvalidAnswerError) this.#begin(name, pause?.count ?? 0, error)
+      throw error
+    }
+  }
+
+  #begin(name: string, earlierPauses: number, error: InvalidAnswerError): void {
+    const untilMs = this.#clock.nowMs() + backoffMs(INVALID_BACKOFF, earlierPauses)
+    this.#pauses.delete(name)
+    this.#pauses.set(name, { count: earlierPauses + 1, untilMs, error })
+    const [oldest = ''] = this.#pauses.keys()
+    if (this.#pauses.size > PAUSES_MAX) this.#pauses.delete(oldest)
+  }
+}
