@@ -2,7 +2,7 @@
  * Drains the last server of a pool. New requests wait meanwhile, but only for `hold.time`. So the
  * drain must not wait for a WebSocket or a download: the server takes requests again while they run.
  */
-import { type Clock, sleep } from '../base/index.ts'
+import { backoffMs, type Clock, sleep } from '../base/index.ts'
 import { type LastServerUse, QUERY_MS } from './queries.ts'
 
 /** The pause between two queries while the server is in traffic. Waiting requests get to it in this time. */
@@ -39,10 +39,10 @@ export async function drainLastServer(
       setDraining(true)
     }
     const endMs = Math.min(untilMs, clock.nowMs() + use.patienceMs)
-    let pauseMs = QUERY_MS
+    let pauses = 0
     do {
+      const pauseMs = backoffMs({ minMs: QUERY_MS, maxMs: PAUSE_MS }, pauses++)
       await pause(clock, Math.min(pauseMs, endMs - clock.nowMs()), signal)
-      pauseMs = Math.min(PAUSE_MS, 2 * pauseMs)
       use = await deps.ask()
     } while (use !== undefined && use.open > lasting && clock.nowMs() < endMs && !signal.aborted)
     if (clock.nowMs() >= lastDrainMs) break

@@ -1,5 +1,6 @@
 import {
   type Address,
+  backoffMs,
   type Clock,
   formatCount,
   type Log,
@@ -204,11 +205,8 @@ export class LeavingServices implements Drainer {
   ): Promise<void> {
     const { serf, peers, clock, supervisor } = this.#deps
     const untilMs = clock.nowMs() + SUCCESSOR_MS
-    for (
-      let pauseMs = SUCCESSOR_POLL_MS;
-      !signal.aborted && clock.nowMs() < untilMs;
-      pauseMs = Math.min(TURN_POLL_MS, 2 * pauseMs)
-    ) {
+    for (let pauses = 0; !signal.aborted && clock.nowMs() < untilMs; pauses++) {
+      const pauseMs = backoffMs({ minMs: SUCCESSOR_POLL_MS, maxMs: TURN_POLL_MS }, pauses)
       const next = supervisor
         .services()
         .find(

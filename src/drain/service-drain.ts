@@ -2,7 +2,7 @@
  * Waits until no balancer uses a service of this host, so that its process can be stopped.
  * Repeats the query, because each balancer answers a Serf query only once.
  */
-import { type Clock, sleep } from '../base/index.ts'
+import { backoffMs, type Clock, sleep } from '../base/index.ts'
 import type { PoolBelowMinimum } from '../messages/index.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
 import {
@@ -85,7 +85,7 @@ export async function waitUntilUnused(
   const lastAnswers = new Map<string, ServiceDrainAnswer>()
   /** Balancer → time of the first query that it has not answered. */
   const noAnswerSinceMs = new Map<string, number>()
-  let pauseMs = QUERY_MS
+  let pauses = 0
   let queriesWithoutUse = 0
   const firstMs = clock.nowMs()
   for (;;) {
@@ -111,13 +111,13 @@ export async function waitUntilUnused(
     if (signal.aborted || isTimeUp) return { ...use, silent: silentOrUnknown }
 
     const isAnswerLost = notAnswering.some(name => !silent.includes(name))
-    if (isUnused || isAnswerLost) pauseMs = QUERY_MS
+    if (isUnused || isAnswerLost) pauses = 0
+    const longMs =
+      use.usedBy.size === 0 ? 0 : Math.min(LONG_PAUSE.msMax, (nowMs - firstMs) * LONG_PAUSE.share)
+    const pauseMs = backoffMs({ minMs: QUERY_MS, maxMs: Math.max(PAUSE_MS_MAX, longMs) }, pauses++)
     // If the time is up or `signal` aborts, the pause ends early, and one more query is sent.
     const nextMs = Math.max(startedMs + QUERY_MS, Math.min(startedMs + pauseMs, untilMs))
     await sleep(clock, Math.max(0, nextMs - clock.nowMs()), signal).catch(() => undefined)
-    const longMs =
-      use.usedBy.size === 0 ? 0 : Math.min(LONG_PAUSE.msMax, (nowMs - firstMs) * LONG_PAUSE.share)
-    pauseMs = Math.min(Math.max(PAUSE_MS_MAX, longMs), pauseMs * 2)
   }
 }
 

@@ -1,5 +1,6 @@
 import {
   type Address,
+  backoffMs,
   type Clock,
   formatAddress,
   JobQueue,
@@ -175,9 +176,7 @@ interface BalancerParts extends BalancerDeps {
 }
 
 const PASS_AT_LEAST_EVERY_MS = 1_000
-/** The pause after the first failed pass. It doubles with each further one. */
-const RETRY_MS_MIN = 20
-const RETRY_MS_MAX = 500
+const RETRY_BACKOFF = { minMs: 20, maxMs: 500 }
 /**
  * After this many failed passes, Muster considers HAProxy down. A restart (0.6 s) causes fewer.
  */
@@ -590,7 +589,7 @@ export class Balancer implements AsyncDisposable {
       this.#isHaproxyDown = isNotRunning(failure) && this.#failureCount >= FAILURES_UNTIL_DOWN
       this.#lastFailure = await this.#repair(failure).catch((repairFailure: unknown) => repairFailure)
       this.#isPassRequested = false // the timer starts the next attempt
-      this.#wakeIn(Math.min(RETRY_MS_MAX, RETRY_MS_MIN * 2 ** this.#failureCount))
+      this.#wakeIn(backoffMs(RETRY_BACKOFF, this.#failureCount))
       this.#failureCount++
     }
   }

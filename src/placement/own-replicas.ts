@@ -1,9 +1,9 @@
+import { backoffMs } from '../base/index.ts'
 import type { Pass } from './pass.ts'
 import type { OwnService, Replica } from './world.ts'
 
 /** Failed starts bar a host for 20, 40, 80 and then 160 s. */
-const BAR_MS = 20_000
-const BAR_MS_MAX = 160_000
+const BAR = { minMs: 20_000, maxMs: 160_000 }
 /** After the bar, the host stays last in line for this long. Else replicas would move back to it at once. */
 const PROBATION_MS = 300_000
 /** A replica that serves for this long shows that starts work again. */
@@ -30,7 +30,7 @@ export interface SortedReplicas {
 /** Follows this host's replicas of one service, and remembers failed starts. */
 export class OwnReplicas {
   #histories = new Map<string, History>()
-  #bar: { fromMs: number; forMs: number } | undefined
+  #bar: { fromMs: number; forMs: number; count: number } | undefined
   #deploy: number | undefined
   #isDeploying = false
 
@@ -88,9 +88,7 @@ export class OwnReplicas {
   #barHost(nowMs: number): void {
     const bar = this.#bar
     if (bar !== undefined && nowMs < bar.fromMs + bar.forMs) return
-    this.#bar = {
-      fromMs: nowMs,
-      forMs: bar === undefined ? BAR_MS : Math.min(2 * bar.forMs, BAR_MS_MAX),
-    }
+    const earlierBars = bar?.count ?? 0
+    this.#bar = { fromMs: nowMs, forMs: backoffMs(BAR, earlierBars), count: earlierBars + 1 }
   }
 }

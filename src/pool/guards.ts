@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { groupBy, sumOf } from '../base/index.ts'
+import { backoffMs, groupBy, sumOf } from '../base/index.ts'
 import {
   isBusy,
   NO_TRAFFIC,
@@ -42,8 +42,7 @@ export type GuardChange = GuardReport & { readonly isActing: boolean }
  */
 const FAILURES_MAX = 3
 const WINDOW_MS = 60_000
-const PAUSE_MS_MIN = 10_000
-const PAUSE_MS_MAX = 5 * 60_000
+const PAUSE = { minMs: 10_000, maxMs: 5 * 60_000 }
 /** After this time without a failure, a server's old failures and pauses no longer count. */
 const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
@@ -89,7 +88,7 @@ export class Guards {
     const [first = nowMs] = failures.times
     const isFlapping = failures.times.length === FAILURES_MAX && nowMs - first <= WINDOW_MS
     if (isFlapping || failures.pauseCount > 0) {
-      failures.pauseUntilMs = nowMs + Math.min(PAUSE_MS_MIN * 2 ** failures.pauseCount, PAUSE_MS_MAX)
+      failures.pauseUntilMs = nowMs + backoffMs(PAUSE, failures.pauseCount)
       failures.pauseCount++
     }
     this.#failures.delete(key) // so that `set` adds it at the end, and the oldest entry is the first

@@ -2,7 +2,7 @@
  * Outlier detection: judges the servers of a pool by their answers, and compares each with the others.
  * The idea and the words are Envoy's. docs/decisions/0046 says where Muster differs.
  */
-import { sumOf } from '../base/index.ts'
+import { backoffMs, sumOf } from '../base/index.ts'
 
 /** A server's traffic since the last sample. */
 export interface Traffic {
@@ -75,8 +75,7 @@ const Z_SQUARED_MIN = 16
 /** A server stays if its good answers reach this share of the mean of its peers. Its errors do not matter then. */
 const GOOD_SHARE_MAX = 0.6
 /** The first ejection for errors. Each further one in a row is twice as long. */
-const EJECTION_MS_MIN = 10_000
-const EJECTION_MS_MAX = 60_000
+const EJECTION = { minMs: 10_000, maxMs: 60_000 }
 /** A server whose probe also fails is tried again after this time. After this time without an ejection, its count begins at 0. */
 const RETRY_MS = 5 * 60_000
 /** So many ejections without a good answer between them confirm the fault. */
@@ -283,7 +282,7 @@ function ejectionOf(
     isWorse(silence, peerCount)
   if (!isFailing && !isStalled) return undefined
   if (nowMs - history.lastEjectedMs > RETRY_MS) history.ejections = 0
-  const forMs = Math.min(EJECTION_MS_MAX, EJECTION_MS_MIN * 2 ** history.ejections)
+  const forMs = backoffMs(EJECTION, history.ejections)
   history.ejections++
   // A visitor who leaves before each answer makes his server look stalled.
   if (isFailing || !canVisitorsChoose) history.ejectionsWithoutGood++

@@ -1,4 +1,5 @@
 import {
+  backoffMs,
   deferred,
   formatAddress,
   Listeners,
@@ -127,7 +128,7 @@ class RegistryProvider implements Provider {
         failures = hasListed && clock.nowMs() - beganMs > RETRY_MS_MAX ? 1 : failures + 1
         if (failures > QUIET_FAILURES || 'unknown' in this.#listing) this.#fail(messageOf(failure))
       }
-      const pauseMs = Math.min(RETRY_MS_MAX, PAUSE_MS * 2 ** failures)
+      const pauseMs = backoffMs({ minMs: PAUSE_MS, maxMs: RETRY_MS_MAX }, failures)
       await pause(pauseMs * (0.5 + random.float() / 2))
     }
   }

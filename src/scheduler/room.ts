@@ -1,4 +1,4 @@
-import { type Clock, type Log, messageOf, type Timer } from '../base/index.ts'
+import { backoffMs, type Clock, type Log, messageOf, type Timer } from '../base/index.ts'
 import { HOST_REPLICAS_MAX, type Obstacle } from '../placement/index.ts'
 import { hasFixedPort, type ServiceSpec, type Supervisor } from '../supervisor/index.ts'
 
@@ -83,7 +83,7 @@ export class ImageKeeper {
   problem: string | undefined
   readonly #template: ServiceSpec
   readonly #deps: ImageDeps
-  #retryMs = IMAGE_RETRY_MS_MIN
+  #failures = 0
   #timer: Timer | undefined
   #isStopped = false
 
@@ -111,8 +111,9 @@ export class ImageKeeper {
       )
     this.problem = problem
     this.hasImage = problem === undefined
-    this.#timer = clock.after(this.hasImage ? IMAGE_CHECK_MS : this.#retryMs, () => void this.#pull())
-    this.#retryMs = this.hasImage ? IMAGE_RETRY_MS_MIN : Math.min(IMAGE_CHECK_MS, this.#retryMs * 2)
+    const retryMs = backoffMs({ minMs: IMAGE_RETRY_MS_MIN, maxMs: IMAGE_CHECK_MS }, this.#failures)
+    this.#timer = clock.after(this.hasImage ? IMAGE_CHECK_MS : retryMs, () => void this.#pull())
+    this.#failures = this.hasImage ? 0 : this.#failures + 1
     onChange()
   }
 }

@@ -1,4 +1,5 @@
 /** Why and how often Muster replaces an instance that runs, but is not well. */
+import { backoffMs } from '../base/index.ts'
 
 export interface MemoryUse {
   readonly bytes: number
@@ -15,8 +16,7 @@ export type ReplaceCause =
 /** Replacements for memory that follow each other within this time need an operator. */
 export const QUICK_MS = 600_000
 
-const PAUSE_MS_MIN = 30_000
-const PAUSE_MS_MAX = 1_800_000
+const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
 /** If no replacement follows for this time after the end of a pause, the next pause is the shortest again. */
 const FORGET_MS = 1_800_000
 
@@ -29,7 +29,7 @@ export function isBroken(
 
 /** Doubles the pause between two replacements of a replica, because a new instance does not repair every fault. */
 export class ReplaceBackoff {
-  readonly #pauses = new Map<string, { readonly lengthMs: number; readonly untilMs: number }>()
+  readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
 
   /** Begins the next pause of a replica. @returns false if its last pause has not ended */
   take(name: string, nowMs: number): boolean {
@@ -37,8 +37,8 @@ export class ReplaceBackoff {
       if (nowMs >= untilMs + FORGET_MS) this.#pauses.delete(other)
     const last = this.#pauses.get(name)
     if (last !== undefined && nowMs < last.untilMs) return false
-    const lengthMs = last === undefined ? PAUSE_MS_MIN : Math.min(PAUSE_MS_MAX, 2 * last.lengthMs)
-    this.#pauses.set(name, { lengthMs, untilMs: nowMs + lengthMs })
+    const earlier = last?.count ?? 0
+    this.#pauses.set(name, { count: earlier + 1, untilMs: nowMs + backoffMs(PAUSE, earlier) })
     return true
   }
 }

@@ -1,4 +1,4 @@
-import type { Random } from '../base/index.ts'
+import { backoffMs, type Random } from '../base/index.ts'
 import type { ServiceSettings } from './schema.ts'
 
 /**
@@ -31,7 +31,7 @@ export class RestartPolicy {
     const { min, max, stable, quarantine_after } = this.#settings
     this.#shortRuns = ranMs >= stable ? 0 : this.#shortRuns + 1
     if (quarantine_after > 0 && this.#shortRuns >= quarantine_after) return undefined
-    const delayMs = Math.min(max, min * 2 ** Math.max(0, this.#shortRuns - 1))
+    const delayMs = backoffMs({ minMs: min, maxMs: max }, this.#shortRuns - 1)
     // Shortens the pause at random, so that many hosts do not restart at the same time.
     return Math.round(delayMs * (1 - this.#random.float() / 4))
   }

@@ -1,7 +1,7 @@
 /** One order at the authority (RFC 8555, section 7.4). Loaded only when an order is due. */
 import { Agent } from 'node:https'
 import acme, { type Authorization, type Order } from 'acme-client'
-import { type Clock, messageOf, readRegularFile, sleep } from '../../base/index.ts'
+import { backoffMs, type Clock, messageOf, readRegularFile, sleep } from '../../base/index.ts'
 import type { Account } from '../account.ts'
 import { type Certificate, lifetimeMs, pemOf, readCertificate } from '../certificate.ts'
 import { OrderError } from '../problem.ts'
@@ -40,8 +40,7 @@ const RATE_LIMIT_PAUSE_MS = 3_600_000
 const CLOCK_TOLERANCE_SHARE = 1 / 20
 /** An account seldom has more than one valid authorization for a name. */
 const AUTHORIZATIONS_MAX = 5
-const POLL_MS_MIN = 250
-const POLL_MS_MAX = 5_000
+const POLL_BACKOFF = { minMs: 250, maxMs: 5_000 }
 
 /**
  * Gets a certificate. Only one order can run in a process, because `acme-client` has one HTTP client.
@@ -197,16 +196,12 @@ class Ordering {
   ): Promise<T> {
     const { clock } = this.#deps
     const untilMs = clock.nowMs() + STATUS_MS_MAX
-    for (
-      let pauseMs = POLL_MS_MIN;
-      clock.nowMs() < untilMs;
-      pauseMs = Math.min(pauseMs * 2, POLL_MS_MAX)
-    ) {
+    for (let pauses = 0; clock.nowMs() < untilMs; pauses++) {
       const resource = await read()
       if (typeof resource?.status !== 'string')
         throw new OrderError('acme-bad-answer', 'it has no status')
       if (resource.status !== status) return resource
-      await sleep(clock, pauseMs, this.#signal)
+      await sleep(clock, backoffMs(POLL_BACKOFF, pauses), this.#signal)
     }
     throw new OrderError(
       'acme-unreachable',

@@ -1,6 +1,6 @@
 /** Shares the stick tables with the other balancers, through the agents' port (docs/decisions/0032). */
 import type { Duplex } from 'node:stream'
-import { type Clock, type Log, messageOf, sleep } from '../../base/index.ts'
+import { backoffMs, type Clock, type Log, messageOf, sleep } from '../../base/index.ts'
 import { type BalancerStreams, otherBalancers } from '../../cluster/index.ts'
 import type { Balancer, TableLink } from '../../haproxy/index.ts'
 import type { Warning } from '../../messages/index.ts'
@@ -29,8 +29,7 @@ interface Partner {
 }
 
 /** The pause before the next attempt to link. It doubles while the attempts fail. */
-const RETRY_MS_MIN = 20
-const RETRY_MS_MAX = 1_000
+const RETRY_BACKOFF = { minMs: 20, maxMs: 1_000 }
 /** After this time without a partner's entries, a warning says so, and nothing waits for them any longer. */
 const PATIENCE_MS = 10_000
 
@@ -104,18 +103,17 @@ export class StickTables {
   async #keepLinked(name: string, partner: Partner, streams: BalancerStreams): Promise<void> {
     const { clock, log } = this.#deps
     const { signal } = partner.gone
-    let pauseMs = RETRY_MS_MIN
+    let pauses = 0
     let isLogged = false
     while (!signal.aborted) {
       try {
-        if (await this.#link(partner, await streams.open(name, signal))) pauseMs = RETRY_MS_MIN
+        if (await this.#link(partner, await streams.open(name, signal))) pauses = 0
       } catch (failure) {
         if (!isLogged && this.#isOverdue(partner))
           log.warn({ balancer: name, reason: messageOf(failure) }, 'stick tables are not shared')
       }
       isLogged = this.#isOverdue(partner)
-      await sleep(clock, pauseMs, signal).catch(() => undefined)
-      pauseMs = Math.min(RETRY_MS_MAX, pauseMs * 2)
+      await sleep(clock, backoffMs(RETRY_BACKOFF, pauses++), signal).catch(() => undefined)
     }
   }
 

@@ -1,6 +1,7 @@
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import {
+  backoffMs,
   type Clock,
   formatAddress,
   groupBy,
@@ -416,7 +417,7 @@ class Prober {
   async #run(key: string, server: ProbedServer): Promise<void> {
     const { clock } = this.#deps
     const { signal } = server.abort
-    let retryMs = RETRY_MS_MIN
+    let failures = 0
     while (!signal.aborted) {
       const options = { timeoutMs: this.#owner.timeoutMs, clock, signal }
       const result = await this.#queue.run(async () =>
@@ -426,8 +427,9 @@ class Prober {
       server.problem = result?.problem
       const isGood = server.problem === undefined
       if (result !== undefined) this.#owner.onResult(key, result)
+      failures = isGood ? 0 : failures + 1
+      const retryMs = backoffMs({ minMs: RETRY_MS_MIN, maxMs: PAUSE_MS }, failures - 1)
       await sleep(clock, isGood ? PAUSE_MS : retryMs, signal).catch(() => undefined) // aborted
-      retryMs = isGood ? RETRY_MS_MIN : Math.min(retryMs * 2, PAUSE_MS)
     }
   }
 }

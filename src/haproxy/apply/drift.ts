@@ -1,5 +1,5 @@
 /** Drift means foreign changes: somebody else has changed HAProxy or its file. */
-import type { Log } from '../../base/index.ts'
+import { backoffMs, type Log } from '../../base/index.ts'
 import { type Change, commandsOf } from '../plan/change.ts'
 import { poolOf } from '../../pool/index.ts'
 import type { Layout } from '../plan/layout.ts'
@@ -40,13 +40,12 @@ const CONFIGURATION = "HAProxy's configuration"
 /** After this many restores in a row, a subject is not restored for a while. */
 const RESTORES_IN_A_ROW = 3
 /**
- * The count returns to 0 after this time without a restore, or `PAUSE_MS_MAX` if there was a
+ * The count returns to 0 after this time without a restore, or `PAUSE.maxMs` if there was a
  * pause.
  */
 const RESET_AFTER_MS = 60_000
 /** The first pause without restores of a subject. Each further pause is twice as long. */
-const PAUSE_MS_MIN = 60_000
-const PAUSE_MS_MAX = 30 * 60_000
+const PAUSE = { minMs: 60_000, maxMs: 30 * 60_000 }
 /** The time between two reviews of changes that are kept. */
 const REVIEW_SPACING_MS = 10_000
 const SUBJECTS_MAX = 1024
@@ -142,13 +141,13 @@ export class Drift {
     this.#restores.set(subject, restores)
     if (nowMs < restores.pauseUntilMs) return restores.pauseUntilMs
     const quietMs = nowMs - Math.max(restores.lastAtMs, restores.pauseUntilMs)
-    const resetAfterMs = restores.pauseCount === 0 ? RESET_AFTER_MS : PAUSE_MS_MAX
+    const resetAfterMs = restores.pauseCount === 0 ? RESET_AFTER_MS : PAUSE.maxMs
     if (quietMs > resetAfterMs) Object.assign(restores, { inARow: 0, pauseCount: 0 })
     restores.lastAtMs = nowMs
     restores.inARow++
     if (restores.inARow <= RESTORES_IN_A_ROW) return undefined
     restores.inARow = 0
-    restores.pauseUntilMs = nowMs + Math.min(PAUSE_MS_MIN * 2 ** restores.pauseCount, PAUSE_MS_MAX)
+    restores.pauseUntilMs = nowMs + backoffMs(PAUSE, restores.pauseCount)
     restores.pauseCount++
     return restores.pauseUntilMs
   }

@@ -1,4 +1,4 @@
-import { Listeners, messageOf, sleep } from '../../base/index.ts'
+import { backoffMs, Listeners, messageOf, sleep } from '../../base/index.ts'
 import {
   type Decided,
   type MemberStates,
@@ -78,7 +78,7 @@ interface Job {
 /** Returned if no pass is due until something happens. */
 const NEVER = Number.POSITIVE_INFINITY
 /** The pause after commands until a pass checks their effect. Doubles if that pass sends more. */
-const FOLLOW_UP_MS = 50
+const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
 const RELOAD_SPACING_MS = 1_000
 /** An unknown reply causes a reload, but only once in this time. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
@@ -120,7 +120,7 @@ export class Reconciler {
   #lastCompleted: Pick<Change, 'text' | 'servers'> | undefined
   /** The configuration that HAProxy refused, and when to try it again. */
   #refused: { readonly config: Structure; readonly retryAtMs: number } | undefined
-  #followUpMs = FOLLOW_UP_MS
+  #followUps = 0
   #lastReloadMs = Number.NEGATIVE_INFINITY
   #nextReloadForUnknownReplyMs = Number.NEGATIVE_INFINITY
 
@@ -191,8 +191,10 @@ export class Reconciler {
     const nextPassMs = Math.min(decided.recheckAtMs, postponedUntilMs)
     const hasSent = this.commandCount > countBefore
     this.#isAllApplied = !hasSent && nextPassMs === NEVER && this.problem === undefined
-    const followUpAtMs = hasSent ? this.#deps.clock.nowMs() + this.#followUpMs : NEVER
-    this.#followUpMs = hasSent ? this.#followUpMs * 2 : FOLLOW_UP_MS
+    const followUpAtMs = hasSent
+      ? this.#deps.clock.nowMs() + backoffMs(FOLLOW_UP, this.#followUps)
+      : NEVER
+    this.#followUps = hasSent ? this.#followUps + 1 : 0
     return Math.min(nextPassMs, followUpAtMs)
   }
 

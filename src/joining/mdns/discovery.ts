@@ -1,4 +1,4 @@
-import { type Deps, formatAddress, messageOf, sleep, type Timer } from '../../base/index.ts'
+import { backoffMs, type Deps, formatAddress, messageOf, sleep, type Timer } from '../../base/index.ts'
 import type { Joinable } from '../joiner.ts'
 import { type AgentRecord, addressesIn, encodeQuery, encodeResponse } from './records.ts'
 
@@ -18,8 +18,7 @@ const COLLECT_MS = 100
  * A node that is alone sends a query after 1, 2, 4 and 8 seconds, then every 15 seconds. RFC
  * 6762, section 5.2, requires that the first intervals at least double.
  */
-const ALONE_INTERVAL_MS_MIN = 1_000
-const ALONE_INTERVAL_MS_MAX = 15_000
+const ALONE_INTERVAL = { minMs: 1_000, maxMs: 15_000 }
 /** How often a node checks whether it has become alone. */
 const ALONE_CHECK_MS = 5_000
 /** Maximum number of joins after one query, because an attacker can send many addresses. */
@@ -84,15 +83,14 @@ export class MdnsDiscovery {
 
   /** Sends queries, the first at once. @returns when `signal` is aborted. Never throws */
   async run(multicast: Multicast, signal: AbortSignal): Promise<void> {
-    let aloneIntervalMs = ALONE_INTERVAL_MS_MIN
+    let pausesAlone = 0
     while (!signal.aborted) {
       if (this.#serf.canJoin()) await this.#sendQuery(multicast)
       if (this.#isAlone()) {
-        await this.#wait(aloneIntervalMs, signal)
-        aloneIntervalMs = Math.min(2 * aloneIntervalMs, ALONE_INTERVAL_MS_MAX)
+        await this.#wait(backoffMs(ALONE_INTERVAL, pausesAlone++), signal)
       } else {
         await this.#wait(QUERY_INTERVAL_MS, signal, () => this.#isAlone())
-        aloneIntervalMs = ALONE_INTERVAL_MS_MIN
+        pausesAlone = 0
       }
     }
     this.#isStopped = true

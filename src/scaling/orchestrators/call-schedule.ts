@@ -1,4 +1,5 @@
 /** Decides when an orchestrator is called. Pure. */
+import { backoffMs } from '../../base/index.ts'
 
 /** The shortest pause between two calls. It also makes one call for servers that are lost together. */
 const PAUSE_MS_MIN = 1_000
@@ -39,7 +40,7 @@ export class CallSchedule {
     if (this.#last === undefined) return true
     const sinceCallMs = nowMs - this.#last.endMs
     const hasPaused = (firstMs: number) =>
-      sinceCallMs >= Math.min(firstMs * 2 ** this.#repeats, PAUSE_MS_MAX)
+      sinceCallMs >= backoffMs({ minMs: firstMs, maxMs: PAUSE_MS_MAX }, this.#repeats)
     if (this.#last.number !== this.#number) return sinceCallMs >= PAUSE_MS_MIN
     if (!this.#last.isDone) return hasPaused(RETRY_MS)
     if (this.#servers >= this.#number) return false

@@ -1,3 +1,5 @@
+import { backoffMs } from '../../base/index.ts'
+
 /** Each failure adds 1 to a member's penalty. The penalty halves in this time. */
 const HALF_LIFE_MS = 60_000
 /**
@@ -5,8 +7,7 @@ const HALF_LIFE_MS = 60_000
  * are not enough, because the penalty falls between them. Four within about a minute are.
  */
 const HOLD_PENALTY_MIN = 3
-const HOLD_MS_MIN = 5_000
-const HOLD_MS_MAX = 120_000
+const HOLD = { minMs: 5_000, maxMs: 120_000 }
 /** Smaller penalties count as zero. */
 const PENALTY_MIN = 0.1
 
@@ -37,7 +38,7 @@ export class FlapDamper {
   holdMs(name: string, nowMs: number): number {
     const penalty = this.penalty(name, nowMs)
     if (penalty < HOLD_PENALTY_MIN) return 0
-    return Math.min(HOLD_MS_MIN * 2 ** Math.floor(penalty - HOLD_PENALTY_MIN), HOLD_MS_MAX)
+    return backoffMs(HOLD, Math.floor(penalty - HOLD_PENALTY_MIN))
   }
 
   forget(name: string): void {

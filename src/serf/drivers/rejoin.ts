@@ -1,4 +1,4 @@
-import { type Deps, shuffle, sleep } from '../../base/index.ts'
+import { backoffMs, type Deps, shuffle, sleep } from '../../base/index.ts'
 
 interface ThisNode {
   /** Never rejects. @returns whether the peer has answered */
@@ -9,9 +9,8 @@ interface ThisNode {
 
 /** This many peers are tried at the same time. A peer that does not answer takes 10 s. */
 const PARALLEL_MAX = 8
-/** Pause after all peers were tried. It doubles each time, up to the maximum. */
-const PAUSE_MS_MIN = 500
-const PAUSE_MS_MAX = 30_000
+/** The pause after all peers were tried. */
+const PAUSE = { minMs: 500, maxMs: 30_000 }
 
 /**
  * Tries to join the peers of the snapshot until this node is not alone. Serf tries each peer
@@ -25,7 +24,6 @@ export async function rejoin(
   signal: AbortSignal,
 ): Promise<void> {
   const peers = shuffle([...addresses], random)
-  let pauseMs = PAUSE_MS_MIN
   for (let round = 0; peers.length > 0; round++) {
     for (let start = 0; start < peers.length; start += PARALLEL_MAX) {
       if (signal.aborted || !thisNode.isAlone()) return
@@ -40,8 +38,7 @@ export async function rejoin(
         { tried: peers.length },
         'no peer from the snapshot answers yet; trying again until one does',
       )
-    const randomPauseMs = pauseMs * (0.75 + random.float() / 2)
+    const randomPauseMs = backoffMs(PAUSE, round) * (0.75 + random.float() / 2)
     await sleep(clock, randomPauseMs, signal).catch(() => undefined) // an abort ends the loop
-    pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)
   }
 }

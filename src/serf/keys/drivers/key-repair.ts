@@ -1,11 +1,10 @@
-import { type Address, type Deps, formatAddress, type Timer } from '../../../base/index.ts'
+import { type Address, backoffMs, type Deps, formatAddress, type Timer } from '../../../base/index.ts'
 import type { Keyring } from '../../../memberlist/index.ts'
 import type { KeyQuery } from '../key-query.ts'
 import { encodeSerfMessage } from '../../messages.ts'
 
 /** After this pause, a member can get the keys again. The pause doubles each time. */
-const RETRY_MS = 1_000
-const RETRY_MS_MAX = 60_000
+const RETRY_BACKOFF = { minMs: 1_000, maxMs: 60_000 }
 /** Pause between key queries whose order matters, because Serf handles queries in parallel. */
 const QUERY_PAUSE_MS = 150
 /** Maximum number of repairs. An attacker with a retired key could use many addresses. */
@@ -23,9 +22,10 @@ interface ThisNode {
 
 interface Repair {
   readonly startedAtMs: number
-  /** When the keys were last sent. They are not sent again for `pauseMs`. */
+  /** When the keys were last sent. */
   readonly sentAtMs: number
-  readonly pauseMs: number
+  /** How often the keys were sent again. Each repeat doubles the pause before the next one. */
+  readonly repeats: number
 }
 
 /**
@@ -52,17 +52,16 @@ export class KeyRepair {
     const nowMs = this.#deps.clock.nowMs()
     const address = formatAddress(from)
     const last = this.#repairs.get(address)
-    if (last !== undefined && nowMs - last.sentAtMs < last.pauseMs) return
+    if (last !== undefined && nowMs - last.sentAtMs < backoffMs(RETRY_BACKOFF, last.repeats)) return
     if (last === undefined && !this.#makeSpace(nowMs)) return
     if (last === undefined || nowMs - last.startedAtMs >= REPAIR_MS) {
       this.#deps.log.warn(
         { from: address },
         'a member still uses a removed key; sending it the current keys',
       )
-      this.#repairs.set(address, { sentAtMs: nowMs, startedAtMs: nowMs, pauseMs: RETRY_MS })
+      this.#repairs.set(address, { sentAtMs: nowMs, startedAtMs: nowMs, repeats: 0 })
     } else {
-      const pauseMs = Math.min(2 * last.pauseMs, RETRY_MS_MAX)
-      this.#repairs.set(address, { ...last, sentAtMs: nowMs, pauseMs })
+      this.#repairs.set(address, { ...last, sentAtMs: nowMs, repeats: last.repeats + 1 })
     }
     this.#sendKeys(from, key)
   }

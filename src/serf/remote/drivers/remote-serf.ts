@@ -1,5 +1,6 @@
 import {
   type Address,
+  backoffMs,
   deferred,
   type Deps,
   formatAddress,
@@ -39,8 +40,7 @@ const READ_DELAYS_MS = [0, 30, 90, 200, 500] as const
 /** The members are also read at this interval, since some changes have no event. */
 const POLL_MS = 1_000
 const CONNECT_TIMEOUT_MS = 5_000
-const RETRY_MS_MIN = 100
-const RETRY_MS_MAX = 5_000
+const RETRY_BACKOFF = { minMs: 100, maxMs: 5_000 }
 /** Assumed for every received query, because RPC does not send the timeout of a query. */
 const QUERY_TIMEOUT_MS = 15_000
 
@@ -227,7 +227,7 @@ class RemoteSerf implements Engine {
   /** Handles Serf's events. Connects again after every failure, until `stop`. */
   async #stayConnected(): Promise<void> {
     const { signal } = this.#stopping
-    let pauseMs = RETRY_MS_MIN
+    let pauses = 0
     let hasWarned = false
     const rpc = formatAddress(this.#config.rpc)
     while (!signal.aborted) {
@@ -236,7 +236,7 @@ class RemoteSerf implements Engine {
         await this.#checkName(client)
         if (hasWarned) this.#deps.log.info({ rpc }, 'the Serf agent answers again')
         hasWarned = false
-        pauseMs = RETRY_MS_MIN
+        pauses = 0
         await this.#handleEvents(client)
       } catch (failure) {
         if (failure instanceof EngineNameError) this.#connected.reject(failure)
@@ -246,8 +246,8 @@ class RemoteSerf implements Engine {
           this.#deps.log.warn({ rpc, reason: messageOf(failure) }, sentence)
         hasWarned = true
       }
+      const pauseMs = backoffMs(RETRY_BACKOFF, pauses++)
       await sleep(this.#deps.clock, pauseMs, signal).catch(() => undefined) // an abort ends the loop
-      pauseMs = Math.min(pauseMs * 2, RETRY_MS_MAX)
     }
     this.#connected.reject(new SerfStateError('stopped before the Serf agent answered'))
   }
