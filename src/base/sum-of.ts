@@ -1,7 +1,6 @@
-/** Adds up one field of all items. */
-export function sumOf<K extends string>(
-  items: readonly Readonly<Record<K, number>>[],
-  field: K,
-): number {
-  return items.reduce((sum, item) => sum + item[field], 0)
+/** Adds up one number of each item: a field, or the result of a function. */
+export function sumOf<K extends string>(items: readonly Readonly<Record<K, number>>[], field: K): number
+export function sumOf<T>(items: readonly T[], numberOf: (item: T) => number): number
+export function sumOf<T>(items: readonly T[], by: keyof T | ((item: T) => number)): number {
+  return items.reduce((sum, item) => sum + (typeof by === 'function' ? by(item) : Number(item[by])), 0)
 }

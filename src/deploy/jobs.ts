@@ -6,8 +6,7 @@ import {
   RefusedError,
   type RequestOf,
 } from '../api/index.ts'
-import { type Clock, type Log, messageOf } from '../base/index.ts'
-import type { DeploysFile } from './drivers/deploys-file.ts'
+import { type Clock, type Log, messageOf, type StateFile } from '../base/index.ts'
 import { branchOf, type DeployPlan, type DeployRequest, observeRing, planDeploy } from './plan.ts'
 import { progressOf, ProgressReporter } from './progress.ts'
 import { DeployRecord, type DeployState } from './record.ts'
@@ -21,7 +20,7 @@ interface JobsDeps {
   readonly clock: Clock
   readonly log: Log
   readonly reported: ReportedDeploys
-  readonly file: DeploysFile
+  readonly file: StateFile<DeployState[]>
 }
 
 /** The last deploy of a service. It has a record as soon as it is planned. */
@@ -58,13 +57,14 @@ export class DeployJobs {
    */
   async load(): Promise<void> {
     const { file, reported, log } = this.#deps
-    const saved = await file.read().catch((failure: unknown) => {
+    const read = await file.read().catch((failure: unknown) => {
       log.warn(
         { reason: messageOf(failure) },
         'cannot read how far the last deploy came; all else works',
       )
-      return []
+      return undefined
     })
+    const saved = read ?? []
     for (const state of saved) {
       const record = new DeployRecord({ ...state, end: state.end ?? 'agent-killed' })
       this.#records.set(state.id, record)
@@ -215,6 +215,7 @@ export class DeployJobs {
       .write([...this.#records.values()].map(({ state }) => state))
       .catch((failure: unknown) => {
         log.warn({ reason: messageOf(failure) }, 'cannot save how far the deploy is; it goes on')
+        return file.deleteIfStale()
       })
   }
 }

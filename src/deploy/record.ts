@@ -1,8 +1,23 @@
+import * as z from 'zod'
 import type { DeployEvent, DeployReport } from '../api/index.ts'
 import type { Clock } from '../base/index.ts'
 
 /** How far a deploy has come. */
 export type DeployState = Omit<DeployReport, 'events' | 'count'>
+
+/** The state of the last deploys, for the next agent. Checks the fields without which its start would fail. */
+export const SavedDeploys = z
+  .array(
+    z.looseObject({
+      id: z.string(),
+      service: z.string(),
+      user: z.string(),
+      hosts: z.array(z.looseObject({ node: z.string(), state: z.string() })),
+      unchanged: z.array(z.string()),
+      error: z.looseObject({ message: z.string() }).optional(),
+    }),
+  )
+  .transform((saved: unknown) => saved as DeployState[])
 
 /** A release can write without end. The newest events are kept. */
 const EVENT_CHARACTERS_MAX = 512 * 1024

@@ -1,8 +1,8 @@
 import type { Handlers } from '../api/index.ts'
-import type { Clock, Log, Scope } from '../base/index.ts'
+import { type Clock, type Log, type Scope, StateFile } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
-import { DeploysFile } from './drivers/deploys-file.ts'
 import { DeployJobs } from './jobs.ts'
+import { SavedDeploys } from './record.ts'
 import { Releases, type ReleasesDeps } from './releases.ts'
 import { ReportedDeploys } from './reported-deploys.ts'
 
@@ -27,7 +27,7 @@ interface Deploys {
 export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Deploys> {
   const reported = scope.use(new ReportedDeploys(deps))
   const releases = new Releases(deps)
-  const jobs = new DeployJobs({ ...deps, reported, file: new DeploysFile(deps.path) })
+  const jobs = new DeployJobs({ ...deps, reported, file: new StateFile(deps.path, SavedDeploys) })
   await jobs.load()
   scope.defer(() => jobs.stop())
   const handlers: Partial<Handlers> = {

@@ -1,5 +1,5 @@
 /** The orders that all hosts compute alike: who starts a replica, and whose replica goes. A change here is a change of protocol. */
-import { sumBy } from './sum.ts'
+import { sumOf } from '../base/index.ts'
 import type { Peer, Share } from './world.ts'
 
 /** A living host of one service. */
@@ -20,7 +20,7 @@ export function hostOf(
     share && {
       name,
       share,
-      otherLoad: sumBy([...shares.values()], other => other.serving) - share.serving,
+      otherLoad: sumOf([...shares.values()], other => other.serving) - share.serving,
     }
   )
 }
@@ -34,7 +34,7 @@ export function total(
   hosts: readonly Host[],
   field: 'serving' | 'starting' | 'failed' | 'marked',
 ): number {
-  return sumBy(hosts, host => host.share[field])
+  return sumOf(hosts, host => host.share[field])
 }
 
 /**

@@ -1,4 +1,4 @@
-import { sumBy } from './sum.ts'
+import { sumOf } from '../base/index.ts'
 import { Liveness } from './liveness.ts'
 import { Pass } from './pass.ts'
 import { Returns } from './returns.ts'
@@ -131,19 +131,19 @@ export class Placement {
     const livingHosts = 1 + living.filter(peer => peer.shares.has(own.name)).length
     if (2 * livingHosts >= knownHostsOf(own) || areVisitorsHere(own, world)) return Infinity
 
-    const usual = sumBy(
+    const usual = sumOf(
       world.services,
       service => this.#serviceOf(service).number / knownHostsOf(service),
     )
     const countOf = ({ name, replicas }: OwnService) =>
       replicas.filter(replica => replica.state !== 'stopping').length +
       pass.effects.filter(effect => effect.kind === 'start' && effect.service === name).length
-    const free = 2 * Math.ceil(usual) - sumBy(world.services, countOf)
+    const free = 2 * Math.ceil(usual) - sumOf(world.services, countOf)
     const without = world.services.filter(
       service =>
         service.room > 0 &&
         this.#serviceOf(service).number > 0 &&
-        countOf(service) + sumBy(living, peer => peer.shares.get(service.name)?.serving ?? 0) === 0,
+        countOf(service) + sumOf(living, peer => peer.shares.get(service.name)?.serving ?? 0) === 0,
     )
     return without.includes(own) ? Math.min(free, 1) : free - without.length
   }

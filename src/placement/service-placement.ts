@@ -1,4 +1,4 @@
-import { sumBy } from './sum.ts'
+import { sumOf } from '../base/index.ts'
 import { type Host, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
 import type { Liveness } from './liveness.ts'
 import { numberInForce } from './number.ts'
@@ -200,7 +200,7 @@ export class ServicePlacement {
 
   #viewOf(own: OwnService, ownShare: Share, { world, pass, liveness }: Situation): View {
     const otherServices = world.services.filter(service => service !== own)
-    const otherLoad = sumBy(
+    const otherLoad = sumOf(
       otherServices,
       ({ replicas }) => replicas.filter(({ state }) => state === 'serving').length,
     )

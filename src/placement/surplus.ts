@@ -3,7 +3,7 @@
  * other's replica. Therefore a host first marks its replicas, and then asks the others what they run now. It
  * counts on no marked replica. Of two hosts that do this at once, at least one sees the other's mark.
  */
-import { sumBy } from './sum.ts'
+import { sumOf } from '../base/index.ts'
 import { dealDrains, type Host, leaveRankOf, total } from './line.ts'
 import type { View } from './view.ts'
 import type { Share } from './world.ts'
@@ -64,7 +64,7 @@ export class Surplus {
 function confirmedSurplus({ hosts, self, number, liveness, pass }: View, round: Round): number {
   const others = hosts.filter(host => host !== self)
   const isPatienceOver = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
-  const certain = sumBy(others, ({ name, share }) => {
+  const certain = sumOf(others, ({ name, share }) => {
     const answer = round.answers.get(name) ?? (isPatienceOver ? share : undefined)
     if (answer === undefined || leaveRankOf(answer) > leaveRankOf(self.share)) return 0
     // A host that is back from a split answers before its servers get traffic again.

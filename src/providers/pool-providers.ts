@@ -2,12 +2,19 @@ import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { ReportProvider } from '../api/index.ts'
-import { type Deps, formatAddress, isLoopback, Listeners, messageOf, Scope } from '../base/index.ts'
+import {
+  type Deps,
+  formatAddress,
+  isLoopback,
+  Listeners,
+  messageOf,
+  Scope,
+  StateFile,
+} from '../base/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
 import type { From } from '../pool/schema.ts'
-import type { JsonFile } from './drivers/json-file.ts'
 import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
 
 /** Starts the provider for each key of `from`. The compiler asks for a line for each key. */
@@ -20,8 +27,8 @@ export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'>
   readonly starters: Starters
   /** The address of this node in the ring. If it is on loopback, all of Muster runs on one machine. */
   readonly ip: string
-  /** Keeps the last lists for the next agent. */
-  readonly file: JsonFile
+  /** The file that keeps the last lists for the next agent. */
+  readonly path: string
 }
 
 /** One key in the `from` of one pool. */
@@ -81,6 +88,7 @@ const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
  */
 export class PoolProviders implements AsyncDisposable {
   readonly #deps: PoolProvidersDeps
+  readonly #file: StateFile<{ servers: readonly WantedServer[]; origins: readonly string[] }>
   readonly #changes: Listeners<readonly Cause[]>
   /** Their providers may still be starting. */
   #wishes: readonly Wish[] = []
@@ -94,6 +102,7 @@ export class PoolProviders implements AsyncDisposable {
 
   constructor(deps: PoolProvidersDeps) {
     this.#deps = deps
+    this.#file = new StateFile(deps.path, Saved)
     this.#access = deps.access
     this.#changes = new Listeners('providers', deps.log)
   }
@@ -101,7 +110,7 @@ export class PoolProviders implements AsyncDisposable {
   /** Reads the last lists of the previous agent. Call it before `configure`. Never throws. */
   async load(): Promise<readonly WantedServer[]> {
     try {
-      const saved = Saved.optional().parse(await this.#deps.file.read())
+      const saved = await this.#file.read()
       this.#saved = saved?.servers ?? []
       this.#savedOrigins = saved?.origins ?? []
     } catch (failure) {
@@ -178,7 +187,7 @@ export class PoolProviders implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopped = true
     const stopping = this.#running.map(({ scope }) => scope[Symbol.asyncDispose]())
-    await Promise.all([...stopping, this.#deps.file.whenWritten()])
+    await Promise.all([...stopping, this.#file.whenWritten()])
   }
 
   #runningFor(wish: Wish): Running | undefined {
@@ -262,12 +271,10 @@ export class PoolProviders implements AsyncDisposable {
     this.#savedOrigins = this.#origins()
     const servers = this.servers()
     this.#saved = servers
-    this.#deps.file
-      .write({ servers: servers, origins: this.#savedOrigins })
-      .catch((failure: unknown) => {
-        const reason = messageOf(failure)
-        this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are in force')
-      })
+    this.#file.write({ servers, origins: this.#savedOrigins }).catch((failure: unknown) => {
+      const reason = messageOf(failure)
+      this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are in force')
+    })
   }
 }
 

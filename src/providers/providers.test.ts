@@ -11,7 +11,7 @@ import { balancer } from '../haproxy/config/schema.ts'
 import { toSentence } from '../messages/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 import { until } from '../../lab/harness/wait.ts'
-import { JsonFile, Providers, STARTERS } from './index.ts'
+import { Providers, STARTERS } from './index.ts'
 
 let directory: string
 let file: string
@@ -52,7 +52,7 @@ async function run(from: object | undefined, members: readonly WantedServer[] = 
     access: NO_ACCESS,
     starters: { ...STARTERS, etcd: STARTERS.file as never }, // a file is the list of this registry
     ip: '10.0.0.100',
-    file: new JsonFile(join(directory, 'lists.json')),
+    path: join(directory, 'lists.json'),
     distrustOf: () => undefined,
   }
   const providers = await Providers.start([ring], deps, scope)

@@ -1,5 +1,5 @@
 import { highestDeploy, isBelievableDeploy, type OwnService, type Share } from '../placement/index.ts'
-import type { SavedService } from './drivers/state-file.ts'
+import type { SavedService } from './saved-state.ts'
 
 type Saved = Pick<SavedService, 'took' | 'complete' | 'isDeploying'>
 

@@ -3,7 +3,7 @@
  * the ring and this host, and lets the supervisor carry out the decisions. `scheduler.ts` is that loop.
  */
 export { announceLosses } from './balancer-news.ts'
-export { SavedDrains } from './drivers/state-file.ts'
+export { SavedDrains } from './saved-state.ts'
 export { KnownDrains } from './known-drains.ts'
 export { replaceOutliers } from './outliers.ts'
 export type { HostMemory, Problem } from './room.ts'

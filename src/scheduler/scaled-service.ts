@@ -17,7 +17,7 @@ import {
   type Supervisor,
 } from '../supervisor/index.ts'
 import { DeployNumbers } from './deploy-numbers.ts'
-import type { SavedService } from './drivers/state-file.ts'
+import type { SavedService } from './saved-state.ts'
 import type { KnownDrains } from './known-drains.ts'
 import { ReplicaStates } from './replica-states.ts'
 import { type HostMemory, ImageKeeper, replicaBytesOf, roomFor } from './room.ts'

@@ -5,6 +5,7 @@ import {
   type Log,
   messageOf,
   type Scope,
+  StateFile,
   sumOf,
   TickTimer,
 } from '../base/index.ts'
@@ -34,7 +35,7 @@ import {
 import { isPoolName } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Supervisor, Urgency } from '../supervisor/index.ts'
-import { type SavedState, StateFile } from './drivers/state-file.ts'
+import { SavedState } from './saved-state.ts'
 import { InTraffic } from './in-traffic.ts'
 import { KnownDrains } from './known-drains.ts'
 import type { HostMemory, Problem } from './room.ts'
@@ -89,7 +90,7 @@ export function announceFirstShares(supervisor: Supervisor, tags: NodeTags): voi
 /** Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`, it does nothing. */
 export class Scheduler {
   readonly #deps: SchedulerDeps
-  readonly #file: StateFile
+  readonly #file: StateFile<SavedState>
   readonly #placement: Placement
   readonly #drains: KnownDrains
   readonly #inTraffic: InTraffic
@@ -111,7 +112,7 @@ export class Scheduler {
   #isLeaving = false
   #isStopped = false
 
-  private constructor(file: StateFile, saved: SavedState | undefined, deps: SchedulerDeps) {
+  private constructor(file: StateFile<SavedState>, saved: SavedState | undefined, deps: SchedulerDeps) {
     const { clock, log } = deps
     this.#deps = deps
     this.#file = file
@@ -129,7 +130,7 @@ export class Scheduler {
   /** Never throws. */
   static async start(deps: SchedulerDeps, scope: Scope): Promise<Scheduler> {
     const { log, serf, peers, supervisor, overrides, path } = deps
-    const file = new StateFile(path)
+    const file = new StateFile(path, SavedState)
     const saved = await file.read().catch((failure: unknown) => {
       log.warn(
         { path, reason: messageOf(failure) },

@@ -71,7 +71,7 @@ async function openSite(servers: number) {
     /** Gives a balancer the number of an earlier agent. A new balancer would look for servers for 35 s. */
     remember(host: number, replicas: number) {
       mkdirSync(path(`lb-${host}/s`), { recursive: true })
-      writeFileSync(path(`lb-${host}/s/scale-numbers`), `web ${replicas}\n`)
+      writeFileSync(path(`lb-${host}/s/scale-numbers.json`), JSON.stringify({ web: replicas }))
     },
     /** Kills an agent together with its server. */
     async kill(n: number) {

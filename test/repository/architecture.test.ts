@@ -234,8 +234,6 @@ const order: Record<string, readonly string[]> = {
   ],
   drain: ['drivers', '.'],
   scaling: ['drivers', '.', 'orchestrators'],
-  scheduler: ['drivers', '.'],
-  deploy: ['drivers', '.'],
   import: ['.', 'haproxy', 'services'],
   diagnostics: ['drivers', 'findings', 'traffic', 'why', 'report'],
   agent: [

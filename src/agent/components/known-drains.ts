@@ -1,6 +1,5 @@
 import { join } from 'node:path'
-import { messageOf } from '../../base/index.ts'
-import { JsonFile } from '../../providers/index.ts'
+import { messageOf, StateFile } from '../../base/index.ts'
 import { KnownDrains, SavedDrains } from '../../scheduler/index.ts'
 import type { NodeContext } from './context.ts'
 
@@ -14,13 +13,16 @@ export async function followDrains(
   reader: 'register' | 'traefik',
   onChange?: () => void,
 ): Promise<KnownDrains> {
-  const file = new JsonFile(join(node.config.state_dir, `${reader}-drains.json`))
+  const file = new StateFile(
+    join(node.config.state_dir, `${reader}-drains.json`),
+    SavedDrains.readonly(),
+  )
   const warn = (failure: unknown) =>
     node.log.warn(
       { reason: messageOf(failure) },
       'cannot keep the drains on disk; the balancers still have them',
     )
-  const saved = SavedDrains.safeParse(await file.read().catch(warn)).data ?? []
+  const saved = (await file.read().catch(warn)) ?? []
   const drains: KnownDrains = new KnownDrains(saved, {
     ...node,
     onChange: () => {

@@ -1,13 +1,14 @@
 import { join } from 'node:path'
+import { StateFile } from '../../base/index.ts'
 import type { NodeTags } from '../../cluster/index.ts'
 import {
   type ContainerWatcher,
   DockerProvider,
   followRoutes,
-  RouteClaims,
-  JsonFile,
   OtherHosts,
+  RouteClaims,
   routeWarnings,
+  SavedRoutes,
   watchContainers,
 } from '../../providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
@@ -32,8 +33,8 @@ export async function createDockerProvider(
   containers: ContainerWatcher | undefined,
 ): Promise<DockerProvider> {
   const { config, log } = node
-  const routes = new RouteClaims(new JsonFile(join(config.state_dir, 'routes.json')), log)
-  const others = new OtherHosts(node.serf, new JsonFile(join(config.state_dir, 'containers.json')), log)
+  const routes = new RouteClaims(new StateFile(join(config.state_dir, 'routes.json'), SavedRoutes), log)
+  const others = new OtherHosts(node.serf, join(config.state_dir, 'containers.json'), log)
   if (config.balancer !== undefined) await Promise.all([routes.load(), others.load()])
   if (containers === undefined) routes.set(node.node)
   return new DockerProvider(node.node, containers, routes, others)

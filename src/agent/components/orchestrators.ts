@@ -33,9 +33,9 @@ export async function callOrchestrators(
       onSettings: listener => balancing.onSettings(listener),
       status: () => balancing.status(),
       orchestratorOf: (pool, command) =>
-        commandOrchestrator(command, pool, join(config.run_dir, `scale-${pool}.lock`)),
+        commandOrchestrator(command, pool, join(config.run_dir, `scale-${pool}.lock`), node.clock),
       workloadOf: pool => providers?.workloadOf(pool),
-      path: join(config.state_dir, 'scale-numbers'),
+      path: join(config.state_dir, 'scale-numbers.json'),
     },
     scope,
   )

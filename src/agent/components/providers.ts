@@ -3,7 +3,6 @@ import { componentLog } from '../../base/index.ts'
 import { type AgentConfig, distrustOf, systemWorld } from '../../config/index.ts'
 import {
   GossipProvider,
-  JsonFile,
   type Provider,
   Providers,
   type RegistryAccess,
@@ -38,7 +37,7 @@ export async function startProviders(
     access: registryAccessOf(config),
     starters: STARTERS,
     ip: serf.local().ip,
-    file: new JsonFile(join(config.state_dir, 'lists.json')),
+    path: join(config.state_dir, 'lists.json'),
     distrustOf: (path: string) => distrustOf(path, services(), systemWorld),
   }
   return await Providers.start([members, ...others], deps, scope)

@@ -1,14 +1,6 @@
 import { createHash, randomBytes } from 'node:crypto'
-import { rm } from 'node:fs/promises'
-import {
-  type Clock,
-  hasCode,
-  JobQueue,
-  type Log,
-  messageOf,
-  readRegularFile,
-  writeFileAtomic,
-} from '../../base/index.ts'
+import * as z from 'zod'
+import { type Clock, type Log, messageOf, StateFile } from '../../base/index.ts'
 import { isProgramRole, ROLES } from '../answers/constants.ts'
 import type { KeyReport, Role } from '../answers/index.ts'
 
@@ -26,19 +18,32 @@ const KEY_MS = {
 }
 /** The limit is for each kind and role, so that many links cannot push out the key of Prometheus. */
 const KEYS_MAX = 100
-const FILE_BYTES_MAX = 1024 * 1024
+
+/** Only the key of a program has no end. */
+const StoredKey = z
+  .object({
+    hash: z.string(),
+    kind: z.enum(['code', 'key']),
+    role: z.enum(ROLES),
+    user: z.string(),
+    untilMs: z.number().optional(),
+  })
+  .refine(({ role, untilMs }) => isProgramRole(role) === (untilMs === undefined))
+/** A damaged entry does not spoil the others. */
+const StoredKeys = z
+  .array(z.unknown())
+  .transform(entries => entries.flatMap(entry => StoredKey.safeParse(entry).data ?? []))
 
 /** The keys of this host, and the codes of its links. Only their hashes are kept. */
 export class Keys {
-  readonly #path: string
+  readonly #file: StateFile<readonly StoredKey[]>
   readonly #clock: Clock
   readonly #log: Log
-  readonly #writes = new JobQueue()
   #keys: readonly StoredKey[] = []
   #inFile: readonly StoredKey[] = []
 
   constructor(path: string, { clock, log }: { readonly clock: Clock; readonly log: Log }) {
-    this.#path = path
+    this.#file = new StateFile(path, StoredKeys)
     this.#clock = clock
     this.#log = log
   }
@@ -51,11 +56,10 @@ export class Keys {
   /** Reads the keys of earlier agents. Never throws: a damaged file has no keys. */
   async load(): Promise<void> {
     try {
-      const entries = JSON.parse(await readRegularFile(this.#path, FILE_BYTES_MAX)) as unknown[]
-      this.#keys = entries.filter(isStoredKey)
+      this.#keys = (await this.#file.read()) ?? []
     } catch (failure) {
       const text = 'cannot read the keys of the dashboard; for new ones, run: muster dashboard'
-      if (!hasCode(failure, 'ENOENT')) this.#log.warn({ reason: messageOf(failure) }, text)
+      this.#log.warn({ reason: messageOf(failure) }, text)
     }
     this.#inFile = this.#keys
   }
@@ -114,22 +118,17 @@ export class Keys {
   }
 
   /** Never throws, because a full disk must not lock the operator out. */
-  #replace(keys: readonly StoredKey[]): Promise<void> {
+  async #replace(keys: readonly StoredKey[]): Promise<void> {
     this.#keys = keys
-    return this.#writes.run(async () => {
-      if (this.isSaved) return // an earlier write has saved this change, too
-      const wanted = this.#keys
-      try {
-        await writeFileAtomic(this.#path, JSON.stringify(wanted))
-        this.#inFile = wanted
-      } catch (failure) {
-        const text = 'cannot save the keys of the dashboard; they work until this agent ends'
-        this.#log.warn({ reason: messageOf(failure) }, text)
-        // The next agent must not bring back a revoked key or a used code.
-        if (this.#valid(this.#inFile).some(key => !wanted.includes(key)))
-          await rm(this.#path, { force: true }).catch(() => undefined)
-      }
-    })
+    try {
+      await this.#file.write(keys)
+      this.#inFile = keys
+    } catch (failure) {
+      const text = 'cannot save the keys of the dashboard; they work until this agent ends'
+      this.#log.warn({ reason: messageOf(failure) }, text)
+      // The next agent must not bring back a revoked key or a used code.
+      if (this.#valid(this.#inFile).some(key => !keys.includes(key))) await this.#file.deleteIfStale()
+    }
   }
 }
 
@@ -139,11 +138,4 @@ function hashOf(secret: string): string {
 
 function reportOf({ hash, kind, role, user, untilMs }: StoredKey): KeyReport {
   return { id: hash.slice(0, 8), kind, role, user, untilMs }
-}
-
-function isStoredKey(entry: unknown): entry is StoredKey {
-  const { hash, kind, role, user, untilMs } = (entry ?? {}) as Record<string, unknown>
-  const hasEnd = isProgramRole(role) ? untilMs === undefined : typeof untilMs === 'number'
-  const hasTexts = typeof hash === 'string' && typeof user === 'string'
-  return hasTexts && hasEnd && (kind === 'code' || kind === 'key') && ROLES.includes(role as Role)
 }

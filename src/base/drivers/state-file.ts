@@ -1,3 +1,4 @@
+import { rm } from 'node:fs/promises'
 import { hasCode } from '../errors.ts'
 import { JobQueue } from '../job-queue.ts'
 import { writeFileAtomic } from './atomic-file.ts'
@@ -12,6 +13,7 @@ export class StateFile<T> {
   readonly #writes = new JobQueue()
   /** The write that has not begun. A newer value replaces its value, so a slow disk piles nothing up. */
   #waiting: { value: T; readonly done: Promise<void> } | undefined
+  #isStale = false
 
   /** @param schema checks the file's content, and throws if it is wrong. A schema of zod fits */
   constructor(path: string, schema: { parse(json: unknown): T }) {
@@ -36,6 +38,13 @@ export class StateFile<T> {
     return this.#waiting.done
   }
 
+  /** Deletes the file if the last write has failed. Use it where an old value is worse than none. Never rejects. */
+  deleteIfStale(): Promise<void> {
+    return this.#writes.run(async () => {
+      if (this.#isStale) await rm(this.#path, { force: true }).catch(() => undefined)
+    })
+  }
+
   /** Resolves when all writes so far have ended. Never rejects. */
   whenWritten(): Promise<void> {
     return this.#writes.run(() => Promise.resolve())
@@ -45,6 +54,8 @@ export class StateFile<T> {
     await Promise.resolve() // `write` may not have set `#waiting` yet
     const { value } = this.#waiting ?? {}
     this.#waiting = undefined
+    this.#isStale = true
     await writeFileAtomic(this.#path, JSON.stringify(value))
+    this.#isStale = false
   }
 }

@@ -1,10 +1,9 @@
 import * as z from 'zod'
-import { Listeners, type Log, messageOf } from '../../base/index.ts'
+import { Listeners, type Log, messageOf, StateFile } from '../../base/index.ts'
 import { isHostLocal } from '../../cluster/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { JsonFile } from '../drivers/json-file.ts'
 import type { MemberContainers } from '../routes/container-sites.ts'
 import { HostContainers } from '../routes/labeled-container.ts'
 
@@ -13,23 +12,23 @@ const Saved = z.array(z.tuple([z.string(), HostContainers]))
 /** The containers with labels of the other members, as these have last told them to this balancer. */
 export class OtherHosts {
   readonly #serf: Pick<Engine, 'local' | 'members'>
-  readonly #file: JsonFile
+  readonly #file: StateFile<z.output<typeof Saved>>
   readonly #log: Log
   readonly #changes: Listeners
   #told = new Map<string, HostContainers>()
   /** Why members cannot be asked, by name. */
   readonly #problems = new Map<string, Warning>()
 
-  constructor(serf: Pick<Engine, 'local' | 'members'>, file: JsonFile, log: Log) {
+  constructor(serf: Pick<Engine, 'local' | 'members'>, path: string, log: Log) {
     this.#serf = serf
-    this.#file = file
+    this.#file = new StateFile(path, Saved)
     this.#log = log
     this.#changes = new Listeners('containers', log)
   }
 
   /** Reads what the previous agent knew. Never throws: the members are asked again. */
   async load(): Promise<void> {
-    this.#told = new Map(Saved.safeParse(await this.#file.read().catch(() => undefined)).data)
+    this.#told = new Map(await this.#file.read().catch(() => undefined))
   }
 
   onChange(listener: () => void): () => void {

@@ -3,11 +3,10 @@ import { expect, test } from 'vitest'
 import { silentLog } from '../../base/index.ts'
 import { balancer } from '../../haproxy/config/schema.ts'
 import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
-import type { JsonFile } from '../drivers/json-file.ts'
 import { toSentence } from '../../messages/to-sentence.ts'
 import { admit, isAdmitted } from '../routes/admission.ts'
 import { readContainer } from './read-container.ts'
-import { RouteClaims, routeGroupsOf } from './route-claims.ts'
+import { RouteClaims, routeGroupsOf, SavedRoutes } from './route-claims.ts'
 
 type Containers = Record<string, Record<string, string>>
 
@@ -26,8 +25,11 @@ const traefik = (service: string, rule: string, more = {}) => ({
 function balancerWith(given: object) {
   const own = balancer.parse(given)
   let saved: unknown
-  const file = { read: async () => saved, write: async (value: unknown) => void (saved = value) }
-  let routes = new RouteClaims(file as JsonFile, silentLog)
+  const file = {
+    read: async () => SavedRoutes.optional().parse(saved),
+    write: async (value: unknown) => void (saved = value),
+  }
+  let routes = new RouteClaims(file, silentLog)
   const admission = () => {
     const { claims, formerHosts, usedPools } = routes
     const guests = { self: 'lb', dashboardHost: 'ops.own.org', refusedByHaproxy: new Map() }
@@ -45,7 +47,7 @@ function balancerWith(given: object) {
       admission()
     },
     async restart() {
-      routes = new RouteClaims(file as JsonFile, silentLog)
+      routes = new RouteClaims(file, silentLog)
       await routes.load()
     },
     /** Returns the container that gets a request, or else the pool. */

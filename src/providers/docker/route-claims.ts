@@ -1,6 +1,5 @@
 import * as z from 'zod'
-import { groupBy, Listeners, type Log, messageOf } from '../../base/index.ts'
-import type { JsonFile } from '../drivers/json-file.ts'
+import { groupBy, Listeners, type Log, messageOf, type StateFile } from '../../base/index.ts'
 import type { RouteSource } from '../provider.ts'
 import {
   groupKey,
@@ -12,11 +11,12 @@ import {
 } from '../routes/route-group.ts'
 import type { Reading } from './reading.ts'
 
-const Saved = z.object({
-  claims: z.array(RouteClaim),
-  formerHosts: z.array(word),
-  usedPools: z.array(word),
+export const SavedRoutes = z.object({
+  claims: z.array(RouteClaim).readonly(),
+  formerHosts: z.array(word).readonly(),
+  usedPools: z.array(word).readonly(),
 })
+type RoutesFile = Pick<StateFile<z.output<typeof SavedRoutes>>, 'read' | 'write'>
 
 /** @param containers the oldest first */
 export function routeGroupsOf(containers: readonly { name: string; reading: Reading }[]): RouteGroup[] {
@@ -54,7 +54,7 @@ function textOf(groups: readonly RouteGroup[]): string {
 
 /** The routes that labels on all members ask for, in the order in which this balancer has learned them. */
 export class RouteClaims implements RouteSource {
-  readonly #file: JsonFile
+  readonly #file: RoutesFile
   readonly #log: Log
   readonly #changes: Listeners
   readonly #poolChanges: Listeners
@@ -62,7 +62,7 @@ export class RouteClaims implements RouteSource {
   #formerHosts: readonly string[] = []
   #usedPools: readonly string[] = []
 
-  constructor(file: JsonFile, log: Log) {
+  constructor(file: RoutesFile, log: Log) {
     this.#file = file
     this.#log = log
     this.#changes = new Listeners('routes', log)
@@ -72,7 +72,7 @@ export class RouteClaims implements RouteSource {
   /** Reads the routes of the previous agent. They stay until their members tell others. Never throws. */
   async load(): Promise<void> {
     try {
-      const saved = Saved.optional().parse(await this.#file.read())
+      const saved = await this.#file.read()
       this.#claims = saved?.claims ?? []
       this.#formerHosts = saved?.formerHosts ?? []
       this.#usedPools = saved?.usedPools ?? []

@@ -1,5 +1,14 @@
 import { isDeepStrictEqual } from 'node:util'
-import { type Clock, formatAge, type Log, messageOf, type Scope, TickTimer } from '../../base/index.ts'
+import * as z from 'zod'
+import {
+  type Clock,
+  formatAge,
+  type Log,
+  messageOf,
+  type Scope,
+  StateFile,
+  TickTimer,
+} from '../../base/index.ts'
 import {
   balancerViewIn,
   callersOf,
@@ -10,16 +19,18 @@ import {
 import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Warning } from '../../messages/index.ts'
-import type { Workload } from '../../placement/index.ts'
+import { REPLICAS_MAX, type Workload } from '../../placement/index.ts'
 import type { PoolScale } from '../../placement/schema.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
-import { NumbersFile } from '../drivers/numbers-file.ts'
 import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'
 import { EngineOrchestrator } from './engine.ts'
 import { FirstNumber } from './first-number.ts'
 import type { Orchestrator } from './orchestrator.ts'
 import { PoolCalls } from './pool-calls.ts'
+
+/** The last number of replicas, by pool. */
+const SavedNumbers = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
 
 interface OrchestrationDeps {
   readonly clock: Clock
@@ -60,7 +71,7 @@ const PASS_MS = 500
 export class Orchestration {
   readonly #deps: OrchestrationDeps
   readonly #startMs: number
-  readonly #file: NumbersFile
+  readonly #file: StateFile<z.output<typeof SavedNumbers>>
   readonly #timer: TickTimer
   readonly #pools = new Map<string, Pool>()
   readonly #running = new Map<AbortController, Promise<void>>()
@@ -72,17 +83,18 @@ export class Orchestration {
   private constructor(deps: OrchestrationDeps) {
     this.#deps = deps
     this.#startMs = deps.clock.nowMs()
-    this.#file = new NumbersFile(deps.path)
+    this.#file = new StateFile(deps.path, SavedNumbers)
     this.#timer = new TickTimer(deps.clock, () => this.#pass())
   }
 
   /** Never throws. */
   static async start(deps: OrchestrationDeps, scope: Scope): Promise<Orchestration> {
     const orchestration = new Orchestration(deps)
-    orchestration.#saved = await orchestration.#file.read().catch((failure: unknown) => {
+    const saved = await orchestration.#file.read().catch((failure: unknown) => {
       deps.log.warn({ reason: messageOf(failure) }, 'cannot read the last numbers of replicas')
-      return new Map()
+      return undefined
     })
+    orchestration.#saved = new Map(Object.entries(saved ?? {}))
     const wake = () => orchestration.#timer.schedule(deps.clock.nowMs())
     scope.defer(() => orchestration.stop())
     scope.defer(deps.onSettings(wake))
@@ -243,7 +255,7 @@ export class Orchestration {
   #save(numbers: Map<string, number>): void {
     if (isDeepStrictEqual(numbers, this.#saved)) return
     this.#saved = numbers
-    this.#written = this.#file.write(numbers).catch((failure: unknown) => {
+    this.#written = this.#file.write(Object.fromEntries(numbers)).catch((failure: unknown) => {
       this.#deps.log.warn(
         { reason: messageOf(failure) },
         'cannot save the numbers of replicas; the next agent counts the servers instead',

@@ -4,13 +4,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import { until } from '../../../lab/harness/wait.ts'
-import { silentLog, systemClock, systemRandom } from '../../../src/base/index.ts'
+import { silentLog, StateFile, systemClock, systemRandom } from '../../../src/base/index.ts'
 import { loadConfig } from '../../../src/config/index.ts'
 import {
   DockerProvider,
-  JsonFile,
   OtherHosts,
   RouteClaims,
+  SavedRoutes,
   watchContainers,
 } from '../../../src/providers/index.ts'
 import { providerConformance } from '../../support/provider-conformance.ts'
@@ -27,9 +27,9 @@ providerConformance('docker', async scope => {
     JSON.stringify({ cluster: { bind: '127.0.0.1' }, docker: { socket }, balancer: {} })
   const config = loadConfig({ files: [{ kind: 'file', path: 'muster.yaml' }], textOf })
   const containers = await watchContainers(config, deps, scope)
-  const routes = new RouteClaims(new JsonFile(join(directory, 'routes.json')), silentLog)
+  const routes = new RouteClaims(new StateFile(join(directory, 'routes.json'), SavedRoutes), silentLog)
   const alone = { members: () => [] } as never
-  const others = new OtherHosts(alone, new JsonFile(join(directory, 'containers.json')), silentLog)
+  const others = new OtherHosts(alone, join(directory, 'containers.json'), silentLog)
   return {
     provider: new DockerProvider('lb', containers, routes, others),
     async add(name) {

@@ -1,0 +1,30 @@
+import * as z from 'zod'
+
+const amount = z.number().min(0)
+
+const SavedService = z.object({
+  name: z.string(),
+  /** The number of the last deploy whose version this host has, and of the last complete one. */
+  took: amount,
+  complete: amount,
+  isDeploying: z.boolean().optional(),
+  /** The memory of one replica. */
+  bytes: amount.optional(),
+})
+export type SavedService = z.output<typeof SavedService>
+
+export const SavedDrains = z.array(
+  z.object({ server: z.string(), pool: z.string().optional(), forced: z.boolean() }),
+)
+
+/** The facts that a host cannot learn again from the ring at once. */
+export const SavedState = z.object({
+  /** Wall clock. */
+  atMs: amount,
+  placement: z.unknown(),
+  hasKnownPeers: z.boolean(),
+  /** The operators' drains of this host and its servers. */
+  drains: SavedDrains,
+  services: z.array(SavedService),
+})
+export type SavedState = z.output<typeof SavedState>
