@@ -1,4 +1,7 @@
+/** Formats values for people. This file imports nothing, so the dashboard uses it, too. */
+
 const QUOTE_LENGTH_MAX = 160
+const MIB = 2 ** 20
 
 /**
  * Formats a duration in the largest unit that fits, rounded down: `42 s`, `3 m`, `2 h`, `9 d`.
@@ -10,9 +13,19 @@ export function formatAge(ms: number): string {
   return seconds < 86_400 ? `${Math.floor(seconds / 3_600)} h` : `${Math.floor(seconds / 86_400)} d`
 }
 
-/** Formats a number with its noun: `1 session`, `2 sessions`. */
+/** Formats a duration more finely than `formatAge`, rounded: `300 ms`, `90 s`, `3 min`, `30 h`, `2 days`. */
+export function formatDuration(ms: number): string {
+  if (ms < 1000) return `${Math.round(ms)} ms`
+  if (ms < 120_000) return `${Math.round(ms / 1000)} s`
+  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`
+  return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} h` : `${Math.floor(ms / 86_400_000)} days`
+}
+
+/** Formats a number with its noun: `1 session`, `1,204 sessions`. */
 export function formatCount(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? '' : 's'}`
+  // `toLocaleString` would load the tables of all languages into the agent.
+  const digits = String(count).replace(/(?<=^\d+)(?=(\d{3})+(\.|$))/g, ',')
+  return `${digits} ${noun}${count === 1 ? '' : 's'}`
 }
 
 /** Quotes a text of another program, shortened to one line. @returns undefined for an empty text */
@@ -31,8 +44,15 @@ export function shorten(text: string, lengthMax: number): string {
   return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text
 }
 
-/** Formats a size in its largest whole unit: `512 B`, `12 KiB`, `3 MiB`. */
+/** Formats a size: `512 B`, `12 KiB`, `3 MiB`, `2.0 GiB`, `40 GiB`. */
 export function formatBytes(bytes: number): string {
   if (bytes < 1024) return `${bytes} B`
-  return bytes < 2 ** 20 ? `${Math.round(bytes / 1024)} KiB` : `${Math.round(bytes / 2 ** 20)} MiB`
+  if (bytes < MIB) return `${Math.round(bytes / 1024)} KiB`
+  const mib = bytes / MIB
+  return mib < 1000 ? `${Math.round(mib)} MiB` : `${(mib / 1024).toFixed(mib < 10_240 ? 1 : 0)} GiB`
+}
+
+/** Quotes a word, if that is needed, so that a shell leaves it as it is. */
+export function shellQuote(word: string): string {
+  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 }

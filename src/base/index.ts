@@ -16,12 +16,21 @@ export { parseDuration, writeDuration } from './duration.ts'
 export { parseEnvFile } from './env-file.ts'
 export { assert, hasCode, MusterError, messageOf } from './errors.ts'
 export { Feed } from './feed.ts'
-export { formatAge, formatBytes, formatCount, quoteLine, shorten, toOneLine } from './format.ts'
+export {
+  formatAge,
+  formatBytes,
+  formatCount,
+  quoteLine,
+  shellQuote,
+  shorten,
+  toOneLine,
+} from './format.ts'
 export { groupBy } from './group-by.ts'
 export { JobQueue } from './job-queue.ts'
 export { Listeners } from './listeners.ts'
 export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
 export { hintFor, nearest } from './nearest.ts'
+export { poll } from './poll.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
 export { Scope } from './scope.ts'
 export {

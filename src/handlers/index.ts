@@ -1,4 +1,3 @@
 /** Runs event handler scripts with the same filters, environment and input as Serf. */
 export { collectEarlyEvents, EventHandlers, startHandlers } from './event-handlers.ts'
-export { runScript } from '../base/index.ts'
 export { parseHandler } from './handler-spec.ts'

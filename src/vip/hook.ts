@@ -1,6 +1,5 @@
 /** Runs the command `failover.hook`, which tells a provider or a router where an address is. */
-import { type Clock, type Log, messageOf, type Timer } from '../base/index.ts'
-import { runScript } from '../handlers/index.ts'
+import { type Clock, type Log, messageOf, runScript, type Timer } from '../base/index.ts'
 import type { AddressStatus, SharedAddresses } from './status.ts'
 
 interface HookDeps {

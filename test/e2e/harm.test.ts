@@ -37,7 +37,7 @@ test('every host says the same about the users, and on_harm tells the start and 
   )
   await using load = loadOn(tier, { url: `http://${tier.ip(3)}:8080/`, ratePerSecond: 10 })
 
-  const headline = String.raw`Users get no answer\. \d+ requests failed\. Pool api has no server\.`
+  const headline = String.raw`Users get no answer\. [\d,]+ requests failed\. Pool api has no server\.`
   await eventually(
     () => linesOf(told),
     lines => lines.some(line => new RegExp(`> users: ${headline}$`).test(line)),

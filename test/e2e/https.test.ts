@@ -545,7 +545,7 @@ test('a wildcard is checked in DNS by a hook, and works with a template of the u
   const options = { template, tls: { hosts: '*.example.test' }, acme: { dns_hook: `sh ${hook}` } }
   const balancer = startBalancer(tier, authority, 1, options)
   expect((await untilProblem(balancer, 'acme-hook')).reason).toMatch(
-    /no bind line .*exit status 3: no such zone/,
+    /no bind line .*exit status 3: "no such zone"/,
   )
   write(` bind ${tier.ip(1)}:443 ssl{{acme.crt}}\n`)
   const action = '$([ $1 = present ] && echo set-txt || echo clear-txt)'

@@ -40,7 +40,7 @@ async function servedKey(tier: Tier, authority: TestAuthority): Promise<string |
 /** Orders a certificate on the thief's own machine, with the account of a key. */
 function orderWith(key: string, { settings }: TestAuthority) {
   const request = { host: NAME, settings, account: accountOf(key), replaces: undefined }
-  const deps = { clock: systemClock, runCommand: () => Promise.resolve() }
+  const deps = { clock: systemClock, runCommand: () => Promise.resolve(undefined) }
   const order = { ...request, earlier: undefined, onOrder: () => Promise.resolve() }
   return orderCertificate(order, deps, new AbortController().signal)
 }

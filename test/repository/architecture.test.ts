@@ -17,7 +17,7 @@ const mayImport: Record<string, readonly string[]> = {
   placement: ['base'],
   supervisor: ['placement', 'docker', 'logs', 'base'],
   pool: ['codec', 'base'],
-  vip: ['supervisor', 'handlers', 'base'],
+  vip: ['supervisor', 'base'],
   haproxy: ['vip', 'pool', 'placement', 'base'],
   acme: ['base'],
   journal: ['base'],
@@ -25,7 +25,7 @@ const mayImport: Record<string, readonly string[]> = {
   api: ['base'],
   shipping: ['api', 'journal', 'logs', 'base'],
   ledger: [],
-  dashboard: ['api'],
+  dashboard: ['api', 'base'],
   messages: ['vip', 'placement', 'acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
   metrics: ['messages', 'api', 'haproxy', 'supervisor', 'logs', 'codec', 'base'],
   config: [
@@ -93,7 +93,6 @@ const mayImport: Record<string, readonly string[]> = {
     'pool',
     'supervisor',
     'placement',
-    'handlers',
     'serf',
     'codec',
     'base',
@@ -142,7 +141,6 @@ const mayImport: Record<string, readonly string[]> = {
     'pool',
     'supervisor',
     'logs',
-    'handlers',
     'serf',
     'codec',
     'base',
@@ -370,7 +368,10 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   // a browser cannot load api/index.ts, so the page takes only types from there
   const rest = wrong.filter(
     ({ file, to }) =>
-      !(moduleOf(file) === 'dashboard' && /^api\/(headline|raw-request|scale-text)\.ts$/.test(to)),
+      !(
+        moduleOf(file) === 'dashboard' &&
+        /^(api\/(headline|raw-request|scale-text)|base\/format)\.ts$/.test(to)
+      ),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })

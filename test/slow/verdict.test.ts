@@ -57,7 +57,7 @@ test('a time without an agent is not known, and its old counters raise no troubl
   await untilSaid(
     site,
     lb1,
-    /At least \d+ requests for web failed in \d+ s, with status 502.*lacks requests of lb-2/,
+    /At least [\d,]+ requests for web failed in \d+ s, with status 502.*lacks requests of lb-2/,
   )
 })
 

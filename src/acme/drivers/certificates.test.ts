@@ -61,7 +61,7 @@ async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = (
     random: systemRandom,
     balancerKey: KEY,
     record: ({ command, outcome }) => history.push(`${command}: ${outcome}`),
-    runCommand: () => Promise.resolve(),
+    runCommand: () => Promise.resolve(undefined),
     askOthers: async () => {
       const nameOf = (answer: unknown) => (answer as { node?: string } | null)?.node ?? 'other'
       const asked = (await askOthers()).map(answer => ({
@@ -214,7 +214,7 @@ test.for(['/order-plz', '/chalZ', '/finalize-order'])(
   },
 )
 
-const ORDER_DEPS = { clock: systemClock, runCommand: () => Promise.resolve() }
+const ORDER_DEPS = { clock: systemClock, runCommand: () => Promise.resolve(undefined) }
 const NEVER = new AbortController().signal
 const requestFor = (host: string) => {
   const account = accountOf(Buffer.from(KEY).toString('base64'))

@@ -24,8 +24,8 @@ export interface OrderRequest {
 
 export interface OrderDeps {
   readonly clock: Clock
-  /** Runs a shell command. @throws if its exit status is not 0 */
-  readonly runCommand: (command: string, signal: AbortSignal) => Promise<void>
+  /** Runs `acme.dns_hook`. Never rejects. @returns the problem, if the command fails */
+  readonly runCommand: (command: string, signal: AbortSignal) => Promise<string | undefined>
 }
 
 const ANSWER_MS_MAX = 30_000
@@ -178,9 +178,8 @@ class Ordering {
     const { host, settings } = this.#request
     if (settings.dns_hook === undefined) throw new OrderError('acme-hook', 'it is not set')
     const command = `${settings.dns_hook} ${action} _acme-challenge.${host.slice(2)}. ${value}`
-    await this.#deps.runCommand(command, this.#signal).catch((failure: unknown) => {
-      throw new OrderError('acme-hook', messageOf(failure))
-    })
+    const problem = await this.#deps.runCommand(command, this.#signal)
+    if (problem !== undefined) throw new OrderError('acme-hook', problem)
   }
 
   async #waitWhileOrderIs(order: Order, status: 'pending' | 'processing'): Promise<Order> {

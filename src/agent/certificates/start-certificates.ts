@@ -1,7 +1,13 @@
 /** Connects the module `acme` with the cluster. */
 import { CertificateFiles, Certificates } from '../../acme/index.ts'
-import { type Clock, componentLog, type Deps, type Scope, withTimeout } from '../../base/index.ts'
-import { runScript } from '../../handlers/index.ts'
+import {
+  type Clock,
+  componentLog,
+  type Deps,
+  runHook,
+  type Scope,
+  withTimeout,
+} from '../../base/index.ts'
 import type { Balancer, BalancerSettings } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
@@ -60,7 +66,7 @@ export async function startCertificates(
       }
       return { asked: await Promise.all(names.map(askOne)), isJoining: wantsToJoin && isAlone(serf) }
     },
-    runCommand: (command, signal) => runHook(command, clock, signal),
+    runCommand: (command, signal) => runHook({ command, signal, timeoutMs: HOOK_MS_MAX }, clock),
   })
   let balancers = ''
   const wakeIfBalancersChange = () => {
@@ -118,23 +124,4 @@ async function answerOf(
   } catch {
     return undefined
   }
-}
-
-/** @throws an error with the end of the output if the command fails or takes too long */
-async function runHook(script: string, clock: Clock, signal: AbortSignal): Promise<void> {
-  signal.throwIfAborted()
-  const running = runScript({ script, env: {}, input: new Uint8Array() })
-  const timeoutError = () => {
-    running.kill('SIGKILL')
-    return new Error(`it did not end within ${HOOK_MS_MAX / 60_000} minutes`)
-  }
-  const result = await withTimeout(running.ended, {
-    clock,
-    signal,
-    timeoutMs: HOOK_MS_MAX,
-    timeoutError,
-  })
-  if (result.exitStatus === 0) return
-  const lastLine = Buffer.from(result.output).toString().trim().split('\n').at(-1) || 'no output'
-  throw new Error(`${result.signal ?? `exit status ${result.exitStatus}`}: ${lastLine}`)
 }

@@ -14,7 +14,7 @@ export interface HookCall {
   readonly input?: string
   /** After this time, the command and its children are killed. Default: 30 s. */
   readonly timeoutMs?: number
-  /** An abort kills the command and its children. */
+  /** An abort kills the command and its children. If its reason is a string, the problem begins with that. */
   readonly signal?: AbortSignal
 }
 
@@ -27,7 +27,8 @@ const TIMEOUT_MS = 30_000
  */
 export async function runHook(call: HookCall, clock: Clock): Promise<string | undefined> {
   const { command, env = {}, input = '', timeoutMs = TIMEOUT_MS, signal } = call
-  if (signal?.aborted) return 'cancelled'
+  const abortReason = () => (typeof signal?.reason === 'string' ? signal.reason : 'cancelled')
+  if (signal?.aborted) return abortReason()
   const printable = Object.entries(env).map(([name, value]) => [name, value.replaceAll(/\p{C}/gu, ' ')])
   const script = runScript({
     script: command,
@@ -39,7 +40,7 @@ export async function runHook(call: HookCall, clock: Clock): Promise<string | un
     killedBecause ??= because
     script.kill('SIGKILL')
   }
-  const cancel = () => kill('cancelled')
+  const cancel = () => kill(abortReason())
   const timer = clock.after(timeoutMs, () => kill(`killed after ${formatAge(timeoutMs)}`))
   signal?.addEventListener('abort', cancel)
   try {

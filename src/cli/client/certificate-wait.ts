@@ -1,5 +1,5 @@
 import { apiRequest, type CertificateReport } from '../../api/index.ts'
-import { sleep, systemClock } from '../../base/index.ts'
+import { poll } from '../../base/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 
@@ -18,11 +18,11 @@ export async function waitForCertificates(socket: string): Promise<boolean> {
   const names = awaited.map(({ name }) => name)
   if (names.length === 0) return true
   printMessage(printable(`waiting for the certificate of ${names.join(', ')}`))
-  const deadlineMs = systemClock.nowMs() + WAIT_MS_MAX
-  while (awaited.some(isExpectedSoon) && systemClock.nowMs() < deadlineMs) {
-    await sleep(systemClock, POLL_MS)
+  const isSettled = async () => {
     awaited = (await read()).filter(({ name }) => names.includes(name))
+    return !awaited.some(isExpectedSoon)
   }
+  await poll(isSettled, { pauseMs: POLL_MS, timeoutMs: WAIT_MS_MAX })
   for (const { reason } of awaited) printMessage(printable(reason))
   const areValid = awaited.every(({ why, isPending }) => why.code === 'certificate-valid' && !isPending)
   if (!areValid)

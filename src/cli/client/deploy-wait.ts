@@ -1,5 +1,5 @@
 import { apiRequest, type DeployBegun, type DeployReport } from '../../api/index.ts'
-import { formatCount, messageOf, sleep, systemClock } from '../../base/index.ts'
+import { formatCount, messageOf, poll } from '../../base/index.ts'
 import { isSilence, PATIENCE_MS } from '../../deploy/client.ts'
 import { eventLines, followingText } from '../output/deploy-text.ts'
 import { printMessage } from '../output/output.ts'
@@ -28,38 +28,56 @@ export async function followDeploy(
 ): Promise<DeployReport | undefined> {
   const { socket, service, id, node, isOwn } = deploy
   let last: DeployReport | undefined
-  let silentSinceMs: number | undefined
   while (last?.end === undefined && (isOwn || !signal.aborted)) {
     const isInterrupted = signal.aborted
     try {
       if (isInterrupted) await apiRequest(socket, 'POST /v1/deploy-interrupt', { id })
       const request = { service, id, node, after: last?.count ?? 0, wait: WAIT_MS }
-      const next = await apiRequest(
-        socket,
-        'GET /v1/deploy',
-        request,
-        isInterrupted ? undefined : signal,
-      )
+      const next = isInterrupted
+        ? await apiRequest(socket, 'GET /v1/deploy', request)
+        : await askUntilAnswered(
+            () => apiRequest(socket, 'GET /v1/deploy', request, signal),
+            node,
+            signal,
+          )
       if (last === undefined && !isOwn) printMessage(followingText(next, node))
       printEvents(next, request.after)
       last = next
-      silentSinceMs = undefined
     } catch (failure) {
       if (signal.aborted && !isInterrupted) continue
-      const hasWaited = systemClock.nowMs() - (silentSinceMs ?? systemClock.nowMs()) > PATIENCE_MS
-      if (!isSilence(failure) || isInterrupted || hasWaited) {
-        printMessage(printable(messageOf(failure)))
-        break
-      }
-      if (silentSinceMs === undefined)
-        printMessage(
-          `the agent of ${printable(node)} runs the deploy, and does not answer; waiting for a minute`,
-        )
-      silentSinceMs ??= systemClock.nowMs()
-      await sleep(systemClock, RETRY_MS, signal).catch(() => undefined)
+      printMessage(printable(messageOf(failure)))
+      break
     }
   }
   return last
+}
+
+/** Repeats a request for a minute while the agent of `node` is silent. @throws the last error */
+async function askUntilAnswered(
+  ask: () => Promise<DeployReport>,
+  node: string,
+  signal: AbortSignal,
+): Promise<DeployReport> {
+  let silence: unknown
+  const attempt = () =>
+    ask().catch((failure: unknown) => {
+      if (signal.aborted || !isSilence(failure)) throw failure
+      silence = failure
+      return undefined
+    })
+  const first = await attempt()
+  if (first !== undefined) return first
+  printMessage(
+    `the agent of ${printable(node)} runs the deploy, and does not answer; waiting for a minute`,
+  )
+  const report = await poll(attempt, {
+    firstPauseMs: RETRY_MS,
+    pauseMs: RETRY_MS,
+    timeoutMs: PATIENCE_MS,
+    signal,
+  })
+  if (report === undefined) throw silence
+  return report
 }
 
 function printEvents(deploy: DeployReport, after: number): void {

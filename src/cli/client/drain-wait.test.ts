@@ -5,6 +5,7 @@ import {
   type DrainList,
   type DrainReport,
 } from '../../api/index.ts'
+import { systemClock } from '../../base/index.ts'
 import { drainExitCode, waitForDrain } from './drain-wait.ts'
 
 const lb = { name: 'lb-1', sessions: 1, bound: false, open: false, confirmed: true }
@@ -34,10 +35,13 @@ async function waitFor(...answers: (DrainList | Error)[]) {
   const outcome = await waitForDrain(BUSY, {
     waitMs: 30_000,
     signal: new AbortController().signal,
-    nowMs: () => nowMs,
-    pause: ms => {
-      nowMs += ms
-      return Promise.resolve()
+    clock: {
+      nowMs: () => nowMs,
+      wallMs: () => nowMs,
+      after(ms, fn) {
+        nowMs += ms
+        return systemClock.after(0, fn)
+      },
     },
     printMessage: text => void said.push(text),
     requestDrains: () => {

@@ -1,22 +1,20 @@
-import { AgentUnreachableError, ApiResponseError } from '../../api/index.ts'
+import { AgentUnreachableError } from '../../api/index.ts'
 import type { DrainList, DrainReport } from '../../api/index.ts'
+import { type Clock, poll } from '../../base/index.ts'
 import { joinNames, progressText } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { printable } from '../output/table.ts'
+import { isAgentStarting } from './agent-state.ts'
 
 const POLL_MS = 2_000
 /** The first pause is short, because most drains are complete almost at once. */
 const FIRST_POLL_MS = 250
-/** The HTTP status with which an agent answers while it starts. */
-const STARTING = 503
 
 export interface DrainWaitOptions {
   readonly waitMs: number
   /** Aborted by Ctrl-C. */
   readonly signal: AbortSignal
-  readonly nowMs: () => number
-  /** Resolves early if the signal is aborted. */
-  readonly pause: (ms: number) => Promise<void>
+  readonly clock: Clock
   readonly printMessage: (text: string) => void
   /** Asks the agent for the list of a server's drains. @throws the errors of `apiRequest` */
   readonly requestDrains: (target: Pick<DrainReport, 'server' | 'pool'>) => Promise<DrainList>
@@ -39,20 +37,18 @@ export async function waitForDrain(
   drain: DrainReport,
   options: DrainWaitOptions,
 ): Promise<DrainOutcome> {
-  const { waitMs, signal, nowMs, pause, printMessage } = options
-  const deadlineMs = nowMs() + waitMs
+  const { waitMs: timeoutMs, signal, clock, printMessage } = options
   let current: DrainOutcome = { drain }
-  let pauseMs = FIRST_POLL_MS
-  while (isPending(current.drain) && nowMs() < deadlineMs) {
-    await pause(Math.max(0, Math.min(pauseMs, deadlineMs - nowMs())))
-    pauseMs = POLL_MS
-    if (signal.aborted) return current
-    const next = await poll(current.drain, options)
+  const hasEnded = async () => {
+    const next = await askAgain(current.drain, options)
     if (next.problem !== undefined && next.problem !== current.problem)
       printMessage(`${next.problem}; ${drainRemainsText(next.drain)}; asking again`)
     if (next.problem === undefined && isPending(next.drain)) printMessage(progressText(next.drain))
     current = next
+    return !isPending(next.drain)
   }
+  if (isPending(drain) && timeoutMs > 0)
+    await poll(hasEnded, { firstPauseMs: FIRST_POLL_MS, pauseMs: POLL_MS, timeoutMs, signal, clock })
   return current
 }
 
@@ -73,7 +69,7 @@ function isPending({ done, takenBack }: DrainReport): boolean {
   return !done && !takenBack
 }
 
-async function poll(previous: DrainReport, options: DrainWaitOptions): Promise<DrainOutcome> {
+async function askAgain(previous: DrainReport, options: DrainWaitOptions): Promise<DrainOutcome> {
   try {
     const { drains, answered } = await options.requestDrains(previous)
     const drain = drains.find(({ pool }) => pool === previous.pool)
@@ -88,8 +84,7 @@ async function poll(previous: DrainReport, options: DrainWaitOptions): Promise<D
     if (options.signal.aborted) return { drain: previous }
     if (failure instanceof AgentUnreachableError)
       return { drain: previous, problem: 'the local agent does not answer' }
-    if (failure instanceof ApiResponseError && failure.status === STARTING)
-      return { drain: previous, problem: 'the local agent is starting' }
+    if (isAgentStarting(failure)) return { drain: previous, problem: 'the local agent is starting' }
     throw failure
   }
 }

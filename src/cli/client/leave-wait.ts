@@ -1,5 +1,5 @@
 import { apiRequest } from '../../api/index.ts'
-import { sleep, systemClock } from '../../base/index.ts'
+import { poll } from '../../base/index.ts'
 import { connectionsText } from '../../messages/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
@@ -14,9 +14,8 @@ export async function printConnections(
   signal: AbortSignal,
 ): Promise<void> {
   let printed = ''
-  for (let pauseMs = FIRST_POLL_MS; !signal.aborted; pauseMs = POLL_MS) {
-    // Both fail when the agent has left.
-    await sleep(systemClock, pauseMs, signal).catch(() => undefined)
+  const print = async () => {
+    // The request fails when the agent has left.
     const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
     const lines = (list?.addresses ?? []).flatMap(({ ip, holders, balancers }) => {
       const own = balancers.find(({ name }) => name === node)
@@ -26,5 +25,7 @@ export async function printConnections(
     const text = lines.map(printable).join('\n')
     if (text !== printed && text !== '') printMessage(text)
     printed = text
+    return false
   }
+  await poll(print, { firstPauseMs: FIRST_POLL_MS, pauseMs: POLL_MS, signal })
 }

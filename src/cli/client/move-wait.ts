@@ -1,5 +1,5 @@
 import { type AddressMoved, apiRequest } from '../../api/index.ts'
-import { messageOf, sleep, systemClock } from '../../base/index.ts'
+import { messageOf, poll, systemClock } from '../../base/index.ts'
 import { connectionsText } from '../../messages/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
@@ -27,24 +27,25 @@ export async function waitForMoves(
   waitMs: number,
   signal: AbortSignal,
 ): Promise<MoveProgress[]> {
-  const deadlineMs = systemClock.nowMs() + waitMs
   let printAtMs = systemClock.nowMs() + POLL_MS
   let printed = ''
   let all = await Promise.all(moves.map(move => progressOf(socket, move, signal)))
-  while (all.some(({ state }) => state === 'waiting') && systemClock.nowMs() < deadlineMs) {
+  const haveEnded = async () => {
+    const next = await Promise.all(
+      all.map(async move => (move.state === 'waiting' ? progressOf(socket, move, signal) : move)),
+    )
+    if (signal.aborted) return true
+    all = next
     const lines = all.filter(({ state }) => state === 'waiting').map(({ text }) => printable(text))
-    if (lines.join() !== printed && systemClock.nowMs() >= printAtMs) {
+    if (lines.length > 0 && lines.join() !== printed && systemClock.nowMs() >= printAtMs) {
       printMessage(lines.join('\n'))
       printed = lines.join()
       printAtMs = systemClock.nowMs() + PRINT_MS
     }
-    await sleep(systemClock, POLL_MS, signal).catch(() => undefined) // Ctrl-C ends the pause
-    const next = await Promise.all(
-      all.map(async move => (move.state === 'waiting' ? progressOf(socket, move, signal) : move)),
-    )
-    if (signal.aborted) break
-    all = next
+    return lines.length === 0
   }
+  if (waitMs > 0 && all.some(({ state }) => state === 'waiting'))
+    await poll(haveEnded, { firstPauseMs: POLL_MS, pauseMs: POLL_MS, timeoutMs: waitMs, signal })
   return all
 }
 

@@ -1,13 +1,8 @@
-import {
-  AgentUnreachableError,
-  ApiResponseError,
-  apiRequest,
-  NotFoundError,
-  type ScaleList,
-} from '../../api/index.ts'
-import { sleep, systemClock } from '../../base/index.ts'
+import { AgentUnreachableError, apiRequest, NotFoundError, type ScaleList } from '../../api/index.ts'
+import { poll, systemClock } from '../../base/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
+import { isAgentStarting } from './agent-state.ts'
 
 type ScaleState = ScaleList['scale'][number]
 
@@ -23,8 +18,6 @@ export interface ScaleGoal {
 const POLL_MS = 500
 /** A host may be without room for a moment, while one of its replicas stops. */
 const BLOCKED_MS = 3_000
-/** The HTTP status with which an agent answers while it starts. */
-const STARTING = 503
 
 /**
  * Prints the progress until the number serves. The hosts do the work, so the local agent can restart meanwhile.
@@ -36,27 +29,25 @@ export async function waitForNumber(
   waitMs: number,
   signal: AbortSignal,
 ): Promise<{ readonly end: ScaleEnd; readonly state: ScaleState | undefined }> {
-  const deadlineMs = systemClock.nowMs() + waitMs
   let state: ScaleState | undefined
   let movingAtMs = systemClock.nowMs()
   let printed = ''
-  while (!signal.aborted) {
-    const next = await poll(socket, goal.name, signal)
+  const findEnd = async (): Promise<ScaleEnd | undefined> => {
+    const next = await stateOf(socket, goal.name, signal)
     state = next ?? state
     if (next !== undefined && goal.number !== undefined && next.number !== goal.number)
-      return { end: 'overruled', state }
-    if (next !== undefined && next.serving === next.number && next.starting === 0)
-      return { end: 'done', state }
+      return 'overruled'
+    if (next !== undefined && next.serving === next.number && next.starting === 0) return 'done'
     if (next?.isBlocked !== true) movingAtMs = systemClock.nowMs()
-    if (systemClock.nowMs() - movingAtMs >= BLOCKED_MS) return { end: 'blocked', state }
-    if (systemClock.nowMs() >= deadlineMs) return { end: 'timed-out', state }
+    if (systemClock.nowMs() - movingAtMs >= BLOCKED_MS) return 'blocked'
     const progress =
       next === undefined ? 'the local agent cannot tell; asking again' : progressText(next)
     if (progress !== printed && !signal.aborted) printMessage(printable(`${goal.name}: ${progress}`))
     printed = progress
-    await sleep(systemClock, POLL_MS, signal).catch(() => undefined) // Ctrl-C ends the pause
+    return undefined
   }
-  return { end: 'interrupted', state }
+  const end = await poll(findEnd, { pauseMs: POLL_MS, timeoutMs: waitMs, signal })
+  return { end: end ?? (signal.aborted ? 'interrupted' : 'timed-out'), state }
 }
 
 function progressText({ serving, starting, number }: ScaleState): string {
@@ -65,7 +56,7 @@ function progressText({ serving, starting, number }: ScaleState): string {
 }
 
 /** Returns undefined while the agent is away, or does not know the ring yet. */
-async function poll(
+async function stateOf(
   socket: string,
   service: string,
   signal: AbortSignal,
@@ -73,10 +64,9 @@ async function poll(
   try {
     return (await apiRequest(socket, 'GET /v1/scale', { service }, signal)).scale[0]
   } catch (failure) {
-    const isStarting = failure instanceof ApiResponseError && failure.status === STARTING
     if (
       signal.aborted ||
-      isStarting ||
+      isAgentStarting(failure) ||
       failure instanceof AgentUnreachableError ||
       failure instanceof NotFoundError
     )

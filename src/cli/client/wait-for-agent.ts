@@ -1,9 +1,10 @@
-import { AgentUnreachableError, ApiResponseError, apiRequest } from '../../api/index.ts'
-import { hideSecrets, messageOf, sleep, systemClock } from '../../base/index.ts'
+import { AgentUnreachableError, apiRequest } from '../../api/index.ts'
+import { hideSecrets, messageOf, poll } from '../../base/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
 import { unitState } from '../host/systemd.ts'
 import { printableLines } from '../output/table.ts'
+import { isAgentStarting } from './agent-state.ts'
 
 const WAIT_MS_MAX = 10_000
 const RETRY_MS = 200
@@ -13,20 +14,16 @@ const RETRY_MS = 200
  * @returns false if no agent answers
  */
 export async function waitForAgent(options: ApiOptions): Promise<boolean> {
-  const endMs = performance.now() + WAIT_MS_MAX
-  for (;;) {
-    const failure = await apiRequest(socketOf(options), 'GET /v1/version').then(
-      () => undefined,
-      (thrown: unknown) => thrown,
+  const ask = () =>
+    apiRequest(socketOf(options), 'GET /v1/version').then(
+      () => 'answers',
+      async (failure: unknown) => ((await isStarting(failure)) ? undefined : 'absent'),
     )
-    if (failure === undefined) return true
-    if (!(await isStarting(failure)) || performance.now() > endMs) return false
-    await sleep(systemClock, RETRY_MS)
-  }
+  return (await poll(ask, { pauseMs: RETRY_MS, timeoutMs: WAIT_MS_MAX })) === 'answers'
 }
 
 async function isStarting(failure: unknown): Promise<boolean> {
-  if (failure instanceof ApiResponseError) return failure.status === 503
+  if (isAgentStarting(failure)) return true
   if (!(failure instanceof AgentUnreachableError) || failure.isForbidden) return false
   return ['active', 'activating'].includes((await unitState('muster')) ?? '')
 }

@@ -1,5 +1,4 @@
-import { setTimeout as pause } from 'node:timers/promises'
-import { parseDuration } from '../../base/index.ts'
+import { parseDuration, systemClock } from '../../base/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../api/index.ts'
 import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
@@ -137,8 +136,7 @@ async function waitOrInterrupt(options: DrainOptions, firstReport: DrainReport, 
     waitMs,
     signal,
     printMessage,
-    nowMs: () => performance.now(),
-    pause: ms => pause(ms, undefined, { signal }).catch(() => undefined), // Ctrl-C ends the pause
+    clock: systemClock,
     requestDrains: ({ server, pool }) =>
       apiRequest(socketOf(options), 'GET /v1/drains', targetOf({ pool }, server), signal),
   })

@@ -1,5 +1,5 @@
 import { apiRequest } from '../../api/index.ts'
-import { MusterError, sleep, systemClock } from '../../base/index.ts'
+import { MusterError, poll } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 
 /** The agent was started, but does not do its work yet. systemd keeps it running. */
@@ -18,22 +18,18 @@ const POLL_MS = 200
  * @throws StartTimeoutError
  */
 export async function waitForStart(socket: string, hasBalancer: boolean): Promise<void> {
-  const endMs = systemClock.nowMs() + WAIT_MS_MAX
-  for (;;) {
-    const members = await apiRequest(socket, 'GET /v1/members').then(
-      answer => answer.members,
-      () => undefined,
-    )
-    const seesBalancer = members?.some(({ status, tags }) => status === 'alive' && isBalancer(tags))
-    if (members !== undefined && (seesBalancer === true || !hasBalancer)) return
-    if (systemClock.nowMs() > endMs)
-      throw new StartTimeoutError(
-        members === undefined
-          ? 'the agent does not answer. To see why: journalctl -u muster -n 30'
-          : 'the agent is up, but cannot join the ring. It keeps trying. To see why: muster why',
-      )
-    await sleep(systemClock, POLL_MS)
+  let problem = ''
+  const isUp = async () => {
+    const answer = await apiRequest(socket, 'GET /v1/members').catch(() => undefined)
+    problem =
+      answer === undefined
+        ? 'the agent does not answer. To see why: journalctl -u muster -n 30'
+        : 'the agent is up, but cannot join the ring. It keeps trying. To see why: muster why'
+    if (!hasBalancer) return answer !== undefined
+    return answer?.members.some(({ status, tags }) => status === 'alive' && isBalancer(tags))
   }
+  if (!(await poll(isUp, { pauseMs: POLL_MS, timeoutMs: WAIT_MS_MAX })))
+    throw new StartTimeoutError(problem)
 }
 
 /**
@@ -41,19 +37,14 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
  * @returns the sentences that say why one has none. Empty: all are held
  */
 export async function waitForHolders(socket: string, waitMsMax = HOLDER_MS_MAX): Promise<string[]> {
-  const endMs = systemClock.nowMs() + waitMsMax
-  for (;;) {
+  let free: string[] = []
+  const areHeld = async () => {
     const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
-    const free = addresses.filter(({ holders }) => holders.length === 0)
-    if (free.length === 0) return []
-    if (systemClock.nowMs() >= endMs) {
-      const { findings = [] } = await apiRequest(socket, 'GET /v1/status')
-      const causes = findings.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-no-holder')
-      return [
-        ...free.map(({ ip }) => `no balancer holds ${ip}`),
-        ...causes.map(({ sentence }) => sentence),
-      ]
-    }
-    await sleep(systemClock, POLL_MS)
+    free = addresses.filter(({ holders }) => holders.length === 0).map(({ ip }) => ip)
+    return free.length === 0
   }
+  if (await poll(areHeld, { pauseMs: POLL_MS, timeoutMs: waitMsMax })) return []
+  const { findings = [] } = await apiRequest(socket, 'GET /v1/status')
+  const causes = findings.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-no-holder')
+  return [...free.map(ip => `no balancer holds ${ip}`), ...causes.map(({ sentence }) => sentence)]
 }

@@ -1,9 +1,10 @@
 import { useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportAction } from '../../api/index.ts'
+import { shellQuote } from '../../base/format.ts'
 import { type AgentError, request } from '../drivers/agent.ts'
 import { isLive, mayAct } from '../state.ts'
-import { quoted, sentence } from '../words.ts'
+import { sentence } from '../words.ts'
 import { Command } from './text.tsx'
 
 interface Props extends Omit<ReportAction, 'path'> {
@@ -101,7 +102,7 @@ function Form({ label, command, reason, run }: FormProps) {
       )}
       <button type="submit">{label}</button>
       {(typed.value || reason === 'needed') && (
-        <Command text={`${command} --reason ${typed.value ? quoted(typed.value) : '…'}`} />
+        <Command text={`${command} --reason ${typed.value ? shellQuote(typed.value) : '…'}`} />
       )}
     </form>
   )

@@ -3,10 +3,11 @@ import { computed, effect, signal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { HostReport, ReportContainer, ReportServer } from '../../api/index.ts'
 import { toRawRequest } from '../../api/raw-request.ts'
+import { formatBytes, shellQuote } from '../../base/format.ts'
 import { useAnswer } from '../drivers/polling.ts'
 import { hasManySites, isMuted, nameOf } from '../sites.ts'
 import { isLive, liveReport, login, opened, place, readyIds, report, traffic } from '../state.ts'
-import { amount, bytes, percent, quoted, sentence, timeParts } from '../words.ts'
+import { amount, percent, sentence, timeParts } from '../words.ts'
 import { Action } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
 import { Text } from './text.tsx'
@@ -130,7 +131,7 @@ function LiveParts({ server, pool }: Subject) {
       {node && supervised && (
         <Action
           label="Restart"
-          command={`muster restart ${quoted(supervised.name)} --on ${quoted(node)}`}
+          command={`muster restart ${shellQuote(supervised.name)} --on ${shellQuote(node)}`}
           method="POST"
           path={toRawRequest('POST /v1/restart', { service: supervised.name, node }).path}
           done="The restart is ordered. The last server of a pool may wait for another one."
@@ -170,7 +171,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
     return (
       <Action
         label="Take it back"
-        command={`muster drain --undo ${quoted(name)}`}
+        command={`muster drain --undo ${shellQuote(name)}`}
         method="DELETE"
         path={toRawRequest('DELETE /v1/drain', { server: name }).path}
       />
@@ -181,7 +182,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   return (
     <Action
       label="Drain"
-      command={`muster drain ${quoted(name)}${pools.length > 1 ? ` --pool ${quoted(pool)}` : ''}`}
+      command={`muster drain ${shellQuote(name)}${pools.length > 1 ? ` --pool ${shellQuote(pool)}` : ''}`}
       method="POST"
       path={pathInPool}
       takesReason
@@ -194,7 +195,7 @@ function EngineCommands({ name, host }: ReportContainer) {
   return (
     <>
       <h3>Log and restart, on {host}</h3>
-      <pre class="lines">{`docker logs --tail 50 ${quoted(name)}\ndocker restart ${quoted(name)}`}</pre>
+      <pre class="lines">{`docker logs --tail 50 ${shellQuote(name)}\ndocker restart ${shellQuote(name)}`}</pre>
     </>
   )
 }
@@ -228,7 +229,8 @@ function Facts({ server: { id, container, weight, isBackup } }: { server: Report
 function Resources({ host, service }: { host: HostReport; service: Service | undefined }) {
   const { cpu, memoryBytes, diskFreeBytes, version, directory } = service ?? {}
   const { memory, disk } = host
-  const isOtherDisk = diskFreeBytes !== undefined && bytes(diskFreeBytes) !== bytes(disk.freeBytes)
+  const isOtherDisk =
+    diskFreeBytes !== undefined && formatBytes(diskFreeBytes) !== formatBytes(disk.freeBytes)
   return (
     <>
       <Fact name="Version" parts={[version]} />
@@ -240,15 +242,15 @@ function Resources({ host, service }: { host: HostReport; service: Service | und
       <Fact
         name="Memory"
         parts={[
-          memoryBytes !== undefined && bytes(memoryBytes),
-          `host ${bytes(memory.usedBytes)} of ${bytes(memory.totalBytes)}`,
+          memoryBytes !== undefined && formatBytes(memoryBytes),
+          `host ${formatBytes(memory.usedBytes)} of ${formatBytes(memory.totalBytes)}`,
         ]}
       />
       <Fact
         name="Disk"
         parts={[
-          isOtherDisk && `service ${bytes(diskFreeBytes)} free`,
-          `${isOtherDisk ? 'host ' : ''}${bytes(disk.freeBytes)} free`,
+          isOtherDisk && `service ${formatBytes(diskFreeBytes)} free`,
+          `${isOtherDisk ? 'host ' : ''}${formatBytes(disk.freeBytes)} free`,
         ]}
       />
     </>

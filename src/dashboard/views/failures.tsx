@@ -1,9 +1,10 @@
 /** The requests that have failed: their status, their path and their server. */
 import type { FailedRequests, FailureList } from '../../api/index.ts'
+import { formatCount } from '../../base/format.ts'
 import { RANGE_POLL_MS, useAnswer } from '../drivers/polling.ts'
 import { nameOf, openSite, sites, titleOf } from '../sites.ts'
 import { badClass, charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
-import { counted, DAY_MS, moment, RANGE_NAMES, sentence } from '../words.ts'
+import { DAY_MS, moment, RANGE_NAMES, sentence } from '../words.ts'
 import { useFirst } from './lists.tsx'
 
 const ROWS_SHOWN = 5
@@ -28,8 +29,8 @@ export function Failures({ pool }: { pool: string | undefined }) {
       <table>
         <caption>
           <h2>
-            {counted(Math.max(answer.failed, ...shown.map(({ count }) => count)), 'request')} failed in
-            the last {RANGE_NAMES[answer.range].replace(/^1 /, '')}
+            {formatCount(Math.max(answer.failed, ...shown.map(({ count }) => count)), 'request')} failed
+            in the last {RANGE_NAMES[answer.range].replace(/^1 /, '')}
           </h2>
         </caption>
         <thead class={shown.length === 0 ? 'unseen' : ''}>
@@ -66,7 +67,9 @@ export function Failures({ pool }: { pool: string | undefined }) {
         </tbody>
       </table>
       {more}
-      {answer.others > 0 && <p class="hint">Not in the list: {counted(answer.others, 'request')}.</p>}
+      {answer.others > 0 && (
+        <p class="hint">Not in the list: {formatCount(answer.others, 'request')}.</p>
+      )}
     </section>
   )
 }

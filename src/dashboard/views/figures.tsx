@@ -2,10 +2,11 @@
 import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
 import type { Range } from '../../api/index.ts'
+import { formatDuration } from '../../base/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { figuresOfPool, hasManySites, openSite } from '../sites.ts'
 import { badClass, charts, past, range, report, sample, traffic, wantedRange } from '../state.ts'
-import { amount, duration, RANGE_NAMES, sentence, timeParts } from '../words.ts'
+import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { Chart, type Line, pointed } from './chart.tsx'
 import { Mark } from './mark.tsx'
 
@@ -27,7 +28,7 @@ export function Figures() {
   const slowest =
     p95Ms === undefined
       ? undefined
-      : `95 % within ${timeParts(p95Ms).join('')}${windowMs > 60_000 ? `, in ${duration(windowMs)}` : ''}`
+      : `95 % within ${timeParts(p95Ms).join('')}${windowMs > 60_000 ? `, in ${formatDuration(windowMs)}` : ''}`
   return (
     <section class={isTall ? 'traffic tall' : 'traffic'} aria-label="Traffic">
       <Heading />
@@ -182,5 +183,5 @@ function inRange(text: string): string {
   const [first] = answer.series.points
   if (knownMs > 0.97 * (answer.untilMs - answer.fromMs))
     return `${text} in ${RANGE_NAMES[answer.range]}`
-  return `${text} in ${duration(Math.min(knownMs, answer.untilMs - (first?.atMs ?? 0)))}${answer.range === '10m' ? '' : ' measured'}`
+  return `${text} in ${formatDuration(Math.min(knownMs, answer.untilMs - (first?.atMs ?? 0)))}${answer.range === '10m' ? '' : ' measured'}`
 }

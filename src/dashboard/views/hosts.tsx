@@ -1,9 +1,10 @@
 /** Shows the hosts, shared addresses, providers and log sinks. */
 import type { ReportAddress, ReportProvider, SinkReport } from '../../api/index.ts'
+import { formatCount } from '../../base/format.ts'
 import { useAnswer } from '../drivers/polling.ts'
 import { titleOf } from '../sites.ts'
 import { badClass, isFound, past } from '../state.ts'
-import { counted, sentence } from '../words.ts'
+import { sentence } from '../words.ts'
 import { useFirst } from './lists.tsx'
 import { Mark } from './mark.tsx'
 import { Text } from './text.tsx'
@@ -72,7 +73,7 @@ export function Providers({ providers }: { providers: readonly ReportProvider[] 
             {name} {list}
           </b>
           <small>
-            {counted(servers, 'server')}
+            {formatCount(servers, 'server')}
             {pool !== undefined && ` for ${titleOf(pool)}`}
             {note && `; ${note}`}
           </small>

@@ -2,9 +2,10 @@
 import { useSignal } from '@preact/signals'
 import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../api/index.ts'
 import { toRawRequest } from '../../api/raw-request.ts'
+import { formatDuration } from '../../base/format.ts'
 import { figuresOfPool, openSite, titleOf } from '../sites.ts'
 import { badClass, isFound, isLive, past, report, shownMinuteMs, wantedMs } from '../state.ts'
-import { amount, clock, DAY_MS, duration, moment, sentence } from '../words.ts'
+import { amount, clock, DAY_MS, moment, sentence } from '../words.ts'
 import { Action } from './action.tsx'
 import { Mark } from './mark.tsx'
 import { Text } from './text.tsx'
@@ -187,7 +188,7 @@ function Certificate({ endMs }: { endMs: number | undefined }) {
   const leftMs = endMs - shownMinuteMs.value
   return (
     <td class={leftMs < CERTIFICATE_WARNING_MS ? 'n look' : 'n'} title={new Date(endMs).toString()}>
-      {leftMs > 0 ? `${duration(leftMs)} left` : 'expired'}
+      {leftMs > 0 ? `${formatDuration(leftMs)} left` : 'expired'}
     </td>
   )
 }

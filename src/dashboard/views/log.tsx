@@ -2,8 +2,9 @@
 import { useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { LogLineReport, WhyEvidence, WhyFact } from '../../api/index.ts'
+import { formatDuration, shellQuote } from '../../base/format.ts'
 import { ask, repeatWhileVisible } from '../drivers/agent.ts'
-import { clock, duration, quoted } from '../words.ts'
+import { clock } from '../words.ts'
 
 const LINES_MAX = 60
 const PAUSE_MS = 500
@@ -80,7 +81,7 @@ export function Evidence({ name }: { name: string }) {
   return (
     <details class="evidence" onToggle={event => void (event.currentTarget.open && load())}>
       <summary>
-        Evidence <code>muster why {quoted(name)}</code>
+        Evidence <code>muster why {shellQuote(name)}</code>
       </summary>
       <pre>{text.value}</pre>
     </details>
@@ -98,5 +99,5 @@ function evidenceText({ from, seenBy, facts }: WhyEvidence): string {
 function factText(key: string, fact: WhyFact): string {
   if (typeof fact === 'object') return fact.map(line => `\n    ${line}`).join('')
   if (typeof fact === 'boolean') return fact ? 'yes' : 'no'
-  return typeof fact === 'number' && key.endsWith('Ms') ? duration(fact) : String(fact)
+  return typeof fact === 'number' && key.endsWith('Ms') ? formatDuration(fact) : String(fact)
 }

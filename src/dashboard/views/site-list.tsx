@@ -1,11 +1,12 @@
 /** Many sites: those in trouble are first and open, and each of the others has one row. */
 import type { HealthReport, ReportPool } from '../../api/index.ts'
 import { toRawRequest } from '../../api/raw-request.ts'
+import { formatCount, shellQuote } from '../../base/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { useAnswer } from '../drivers/polling.ts'
 import { figuresOfPool, foundIn, foundSites, openSite, type Site, troubledSites } from '../sites.ts'
 import { charts, isFound, isLive, MINUTE_MS, nowMs, past, place, range, search } from '../state.ts'
-import { amount, counted, quoted, RANGE_NAMES } from '../words.ts'
+import { amount, RANGE_NAMES } from '../words.ts'
 import { Action } from './action.tsx'
 import { NewFailures } from './failures.tsx'
 import { Labels } from './lists.tsx'
@@ -68,7 +69,7 @@ export function FoundElsewhere() {
         </a>
       ))}
       {others.length > FOUND_OPEN_MAX && (
-        <small>and {counted(others.length - FOUND_OPEN_MAX, 'more site')}</small>
+        <small>and {formatCount(others.length - FOUND_OPEN_MAX, 'more site')}</small>
       )}
     </p>
   )
@@ -91,7 +92,7 @@ function OpenSite({ site: { pool, level, state }, isFound }: { site: Site; isFou
       ))}
       {servers.length > shown.length && (
         <a class="more" href={link}>
-          and {counted(servers.length - shown.length, 'more server')}
+          and {formatCount(servers.length - shown.length, 'more server')}
         </a>
       )}
     </section>
@@ -176,7 +177,7 @@ export function RestartAll({ pool: { name, servers } }: { pool: ReportPool }) {
         <Action
           key={service}
           label="Restart all"
-          command={`muster restart ${quoted(service)} --everywhere`}
+          command={`muster restart ${shellQuote(service)} --everywhere`}
           method="POST"
           path={() => toRawRequest('POST /v1/deploy', { service, id: `page-${nowMs.peek()}` }).path}
           question={`${hasRelease ? 'Its release command runs first. Then ' : ''}${service} restarts host by host, from the files that each host has now. If the first host fails, the others stay as they are.`}

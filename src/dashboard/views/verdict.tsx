@@ -1,9 +1,10 @@
 import type { HealthReport } from '../../api/index.ts'
+import { shorten } from '../../base/format.ts'
 import { setMute } from '../drivers/mutes.ts'
 import { headline } from '../headline.ts'
 import { hasManySites, isMuted, mayMute, troubledSites } from '../sites.ts'
 import { contact, isLive, mutes, nowMs, past, place, report } from '../state.ts'
-import { clock, cut, moment, sentence } from '../words.ts'
+import { clock, moment, sentence } from '../words.ts'
 import { openCard } from './card.tsx'
 import { Mark } from './mark.tsx'
 import { Command, Text } from './text.tsx'
@@ -19,12 +20,12 @@ export function Verdict() {
   const { harm, trouble, users, detail } = headline.value
   const halves = [
     <em key="trouble">
-      <Text text={cut(trouble, HALF_CHARACTERS_MAX)} />
+      <Text text={shorten(trouble, HALF_CHARACTERS_MAX)} />
     </em>,
     users && ' ',
     users && (
       <span key="users">
-        <Text text={cut(users, HALF_CHARACTERS_MAX)} />
+        <Text text={shorten(users, HALF_CHARACTERS_MAX)} />
       </span>
     ),
   ]

@@ -1,6 +1,5 @@
 import { type Harm, headlineOf, type Verdict } from '../../api/index.ts'
-import { type Clock, type Log, messageOf } from '../../base/index.ts'
-import { runScript } from '../../handlers/index.ts'
+import { type Clock, type Log, messageOf, runScript } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import { quoteLine } from '../../messages/index.ts'
 import { HARMS, rankOf } from './harm.ts'

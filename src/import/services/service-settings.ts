@@ -1,5 +1,6 @@
 /** What the readers of systemd units, supervisord.conf and Procfiles have in common. */
 import { basename, dirname } from 'node:path'
+import { shellQuote } from '../../base/index.ts'
 import { SIGNALS } from '../../supervisor/schema.ts'
 import { type Account, type Line, Refusal } from './account.ts'
 import type { Effect } from '../differences.ts'
@@ -17,15 +18,10 @@ export function serviceName(name: string): string {
   return valid.slice(0, 48) || 'app'
 }
 
-/** Writes a word so that the shell leaves it as it is. */
-export function quoted(word: string): string {
-  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
-}
-
 /** Returns a command line that runs exactly these words. A line cannot hold a line break, but a list can. */
 export function commandOf(words: readonly string[]): string | readonly string[] {
   const isPlainProgram = /^[\w./-]+$/.test(words[0] ?? '')
-  return isPlainProgram && !/[\r\n]/.test(words.join('')) ? words.map(quoted).join(' ') : words
+  return isPlainProgram && !/[\r\n]/.test(words.join('')) ? words.map(shellQuote).join(' ') : words
 }
 
 export function durationOf(ms: number): string {

@@ -1,5 +1,6 @@
 /** The programs of a supervisord.conf as services of Muster. */
 import { dirname, resolve } from 'node:path'
+import { shellQuote } from '../../base/index.ts'
 import { Account, type LeftOut, type Line, Refusal, row } from './account.ts'
 import type { Host, Imported, Settings, SourceFile } from '../imported.ts'
 import {
@@ -7,7 +8,6 @@ import {
   commandOf,
   filesLike,
   guessPort,
-  quoted,
   serviceName,
   stopSignalOf,
   userForFile,
@@ -133,7 +133,7 @@ export function importSupervisord(file: SourceFile, host: Host): Imported {
       if (services.has(name))
         account.name(first, 'refused', `Two programs would be called ${name}. Rename one`)
       services.set(name, settings)
-      stopped.add(quoted(`${group}:*`))
+      stopped.add(shellQuote(`${group}:*`))
     }
   }
   if ([...services.values()].some(({ user }) => user === undefined))

@@ -1,6 +1,7 @@
 /** The lines `ExecStart=` and `ExecStartPre=`, by the rules of systemd.service(5). */
+import { shellQuote } from '../../base/index.ts'
 import { type Line, Refusal } from './account.ts'
-import { commandOf, quoted, VARIABLE_NAME, type Variables } from './service-settings.ts'
+import { commandOf, VARIABLE_NAME, type Variables } from './service-settings.ts'
 import type { Unit } from './unit-file.ts'
 import { rawWordsOf, splitVariable, unquote } from './unit-values.ts'
 
@@ -70,7 +71,7 @@ function commandIn(
   }
   const given = rest.slice(prefixes.includes('@') ? 1 : 0).map(expand)
   const all = given.map(word =>
-    prefixes.includes(':') ? { words: [word], forShell: quoted(word) } : argumentOf(word, valueOf),
+    prefixes.includes(':') ? { words: [word], forShell: shellQuote(word) } : argumentOf(word, valueOf),
   )
   const words = [program, ...all.flatMap(argument => argument.words)]
   const hasVariables = used.size > 0
@@ -117,7 +118,7 @@ function argumentOf(word: string, valueOf: (name: string) => string): Argument {
   }
   const parts = word.split(/(\$\$|\$\{[^}:]*\})/).map((part, index) => {
     const text = index % 2 === 1 && part === '$$' ? '$' : part
-    if (index % 2 === 0 || part === '$$') return { text, forShell: text === '' ? '' : quoted(text) }
+    if (index % 2 === 0 || part === '$$') return { text, forShell: text === '' ? '' : shellQuote(text) }
     const name = part.slice(2, -1)
     return { text: valueOf(name), forShell: VARIABLE_NAME.test(name) ? `"$${name}"` : "''" }
   })

@@ -1,5 +1,6 @@
 /** A systemd unit as a service of Muster. `unit-keys.ts` has the keys that are left out. */
 import { basename, dirname, resolve } from 'node:path'
+import { shellQuote } from '../../base/index.ts'
 import { Account, type Line, Refusal } from './account.ts'
 import type { Host, Imported, Settings, SourceFile } from '../imported.ts'
 import {
@@ -8,7 +9,6 @@ import {
   durationOf,
   guessPort,
   LONGEST_MS,
-  quoted,
   serviceName,
   stopSignalOf,
   userOf,
@@ -36,7 +36,7 @@ export function importUnit(file: SourceFile, host: Host): Imported {
   const name = serviceName(stemOf(unit))
   return {
     services: new Map([[name, settings]]),
-    stopCommands: [`systemctl disable --now ${quoted(`${stemOf(unit)}.service`)}`],
+    stopCommands: [`systemctl disable --now ${shellQuote(`${stemOf(unit)}.service`)}`],
     secrets: account.secrets,
     differences: account.close(leftOutOfUnit),
   }

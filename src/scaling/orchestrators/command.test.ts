@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { until } from '../../../lab/harness/wait.ts'
-import { identify, isAlive, lockHolders } from '../../base/index.ts'
+import { identify, isAlive, lockHolders, systemClock } from '../../base/index.ts'
 import { commandOrchestrator } from './command.ts'
 
 let directory: string
@@ -22,7 +22,7 @@ const lock = () => join(directory, 'lock')
 const textOf = (name: string) =>
   existsSync(join(directory, name)) ? readFileSync(join(directory, name), 'utf8') : ''
 const call = (command: string, signal = timeIsUp.signal) =>
-  commandOrchestrator(`cd ${directory}; ${command}`, 'web', lock()).scaleTo(3, signal)
+  commandOrchestrator(`cd ${directory}; ${command}`, 'web', lock(), systemClock).scaleTo(3, signal)
 
 /** Starts a call that hangs in a child process. */
 async function hang(signal?: AbortSignal) {

@@ -1,0 +1,6 @@
+import { ApiResponseError } from '../../api/index.ts'
+
+/** True for the error with which an agent answers while it starts. */
+export function isAgentStarting(failure: unknown): boolean {
+  return failure instanceof ApiResponseError && failure.status === 503
+}
