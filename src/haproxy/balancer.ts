@@ -1,147 +1,34 @@
-import {
-  type Address,
-  backoffMs,
-  type Clock,
-  formatAddress,
-  JobQueue,
-  type Log,
-  messageOf,
-  sleep,
-  type Timer,
-} from '../base/index.ts'
-import {
-  assertRunDir,
-  type BalancerConfig,
-  DASHBOARD_BACKEND,
-  STREAMS_TABLE,
-  VISITORS_TABLE,
-} from './config/config.ts'
+import { type Address, type Clock, type Log, sleep } from '../base/index.ts'
+import { type AccessRecord, accessRecordOf } from './access-record.ts'
+import { PassLoop } from './apply/pass-loop.ts'
+import { frontendTest, poolOfBackend } from './backends.ts'
+import { assertRunDir, type BalancerConfig } from './config/config.ts'
 import type { AttachedFiles } from './apply/attached-files.ts'
-import type { DriftReport } from './apply/drift.ts'
 import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
-import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { type HaproxyProblem, problemOf, RuntimeSocketError } from './config/errors.ts'
-import { type AccessLine, BASIC_LOG_FORMAT, parseAccessLine } from './file/access-log.ts'
-import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
-import { backendOf, bindAddresses, serverLines } from './file/config-structure.ts'
+import { BASIC_LOG_FORMAT } from './file/access-log.ts'
 import { hasSharedTables } from './file/peers.ts'
-import {
-  expectedAnswer,
-  isStatisticsPage,
-  logsToStdout,
-  missingSettings,
-  type MissingSetting,
-  usesDoor,
-} from './file/retries.ts'
+import { logsToStdout, missingSettings } from './file/retries.ts'
 import {
   type GuardChange,
-  type GuardReport,
-  type Liveness,
   type MemberStates,
-  NO_SITE_POOL,
   type Outlier,
   type PoolLists,
-  poolOf,
-  type Reason,
-  refusalOf,
-  type Server,
   serverKey,
-  type Source,
   type WantedServer,
 } from '../pool/index.ts'
-import { FileRepair, isNotRunning } from './apply/file-repair.ts'
+import { isNotRunning } from './apply/file-repair.ts'
 import type { TrafficSample } from './apply/connection-limits.ts'
 import type { CheckChange } from './apply/decisions.ts'
 import type { Order, Preview, Reconciler } from './apply/reconciler.ts'
 import type { Author, Cause, Receipt } from './apply/receipts.ts'
 import type { BackendTotals } from './drivers/running-totals.ts'
-import { readTemplate } from './drivers/files.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
+import { loadTemplate } from './load-template.ts'
 import type { CompiledConfig } from './plan/layout.ts'
-import { compileTemplate, type Render, requireBindLine } from './file/template.ts'
-
-export interface ServerStatus {
-  readonly name: string
-  readonly ip: string
-  readonly port: number
-  readonly weight: number
-  /** It gets requests only while no other server is up. */
-  readonly isBackup?: boolean | undefined
-  readonly slot: string | undefined
-  /** `entering`: no probe has succeeded yet. `down`: should take traffic, but does not. */
-  readonly state: 'ready' | 'down' | 'entering' | 'drain' | 'maint'
-  readonly reason: Reason
-  /** How often checks have taken the server out of traffic since it came. */
-  readonly downs: number
-  /** `unclaimed`: HAProxy has the server, but its member is unknown. */
-  readonly liveness: Liveness | 'unclaimed'
-  readonly source?: Source | undefined
-}
-
-interface StaticServerStatus extends Pick<ServerStatus, 'name' | 'state'> {
-  /** `ip:port`, or only the IP address if the server's line has no port. */
-  readonly address: string
-}
-
-export interface BalancerStatus {
-  readonly haproxy: {
-    readonly version: string
-    readonly workerPid: number | undefined
-    readonly state: string
-    /** HAProxy was already running when this agent started. */
-    readonly adopted: boolean
-    /** Workers from before a reload that still have connections. */
-    readonly oldWorkers: readonly OldWorker[]
-  }
-  readonly pools: readonly {
-    readonly name: string
-    readonly servers: readonly ServerStatus[]
-    /** Servers that a user's template lists itself, without members. */
-    readonly staticServers: readonly StaticServerStatus[]
-    /** True if the template has all of them `disabled`. */
-    readonly isDisabled?: boolean | undefined
-    /** Retries since this agent's start or HAProxy's last reload. */
-    readonly retries: number
-    /** Number of requests that wait for a server. */
-    readonly waiting: number
-    /** How long a request may wait for a server (`hold.time`), ms. 0: requests do not wait. */
-    readonly holdMs: number
-    /** True while requests wait longer than that, because the first server is starting. */
-    readonly isStarting?: boolean
-    /** The answer that the pool's `tcp-check` expects. */
-    readonly expects: string | undefined
-  }[]
-  readonly reloads: number
-  readonly runtimeCommands: number
-  /** Number of invalid endpoints that were refused since the start. */
-  readonly refused: number
-  /** The current problem, for example why HAProxy does not run. */
-  readonly problem: HaproxyProblem | undefined
-  /** Settings that HAProxy's file lacks. They prevent lost requests when a server crashes. */
-  readonly missingSettings: readonly MissingSetting[]
-  /** A user's template has no `log stdout` line, so the access log stays empty. */
-  readonly lacksAccessLog: boolean
-  /** Guards that act now, for example against a flapping server. */
-  readonly guards: readonly GuardReport[]
-  /** Changes that somebody else has made in HAProxy. The newest is last. */
-  readonly drifts: readonly DriftReport[]
-}
-
-/** A request in the access log. */
-export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | 'server'> {
-  readonly pool: string
-  /** The name of the server's member, or its address if the member is not known any more. */
-  readonly server: string | undefined
-  /** The server's `ip:port`. */
-  readonly address?: string | undefined
-  /** True for a repeatable request that has lost its last attempt, too. It may crash servers. */
-  readonly isSuspect: boolean
-  /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */
-  readonly isStalledUpload: boolean
-}
-
-const WATCH_ENDINGS: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
+import { ServerFilter } from './server-filter.ts'
+import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
 
 interface ServerListOptions {
   /** When this node first joined the cluster, ms of the clock. */
@@ -175,53 +62,22 @@ interface BalancerParts extends BalancerDeps {
   readonly wasHaproxyRunning: boolean
 }
 
-const PASS_AT_LEAST_EVERY_MS = 1_000
-const RETRY_BACKOFF = { minMs: 20, maxMs: 500 }
 /**
- * After this many failed passes, Muster considers HAProxy down. A restart (0.6 s) causes fewer.
- */
-const FAILURES_UNTIL_DOWN = 5
-const SERVERS_MAX = 20_000
-/** Maximum number of refused endpoints that are logged. */
-const WARNINGS_MAX = 1_000
-
-type PoolInFile = Pick<BalancerStatus['pools'][number], 'holdMs' | 'expects'>
-
-/**
- * Applies the wanted servers and configuration to HAProxy, one pass at a time. If `wake` is
- * called during a pass, one more pass follows. A failed pass is repeated with backoff.
+ * A running HAProxy, as other modules see it. They set its servers and its configuration, and read its
+ * status. `PassLoop` then makes HAProxy equal to what they have set.
  */
 export class Balancer implements AsyncDisposable {
   readonly #parts: BalancerParts
-  readonly #abort = new AbortController()
-  /** Names of members whose refused endpoint has been logged. */
-  readonly #warned = new Set<string>()
+  readonly #passes: PassLoop
+  readonly #filter: ServerFilter
   readonly #stopProcessReports: (() => void) | undefined
-  readonly #fileRepair: FileRepair
-  /** Passes and changes of the configuration never overlap. */
-  readonly #jobs = new JobQueue()
-  #passLoop: Promise<void> | undefined
-  #isPassRequested = false
-  #timer: Timer | undefined
-  /** Number of failed passes in a row. */
-  #failureCount = 0
-  #lastFailure: unknown
-  /** HAProxy has been down for longer than a restart takes. Its file may be broken. */
-  #isHaproxyDown = false
-  #refusedCount = 0
   #startProblem: HaproxyProblem | undefined
-  #inFile:
-    | {
-        readonly loaded: object
-        readonly config: BalancerConfig
-        readonly pools: Map<string, PoolInFile>
-      }
-    | undefined
 
   constructor(parts: BalancerParts) {
     this.#parts = parts
+    this.#passes = new PassLoop(parts)
+    this.#filter = new ServerFilter(parts.log)
     parts.reconciler.wake = () => this.wake()
-    this.#fileRepair = new FileRepair(parts.control, parts.clock, parts.log)
     this.#startProblem = parts.startProblem
     this.#stopProcessReports = parts.haproxyProcess.onChange?.(() => this.wake())
   }
@@ -232,7 +88,7 @@ export class Balancer implements AsyncDisposable {
     if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
     reconciler.decisions.table.lists = options.lists ?? new Map()
     reconciler.limits.concurrencies = options.concurrencies ?? new Map()
-    const valid = servers.slice(0, SERVERS_MAX).filter(server => this.#acceptServer(server))
+    const valid = this.#filter.valid(servers)
     this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
     reconciler.setServers(valid, options.members, options.causes)
     this.wake()
@@ -299,8 +155,8 @@ export class Balancer implements AsyncDisposable {
    */
   async plan(config?: BalancerConfig): Promise<Preview> {
     const compiled = await this.#compile(config)
-    return this.#jobs.run(() =>
-      this.#parts.reconciler.preview(compiled, this.#isHaproxyDown).catch(throwClearly),
+    return this.#passes.betweenPasses(() =>
+      this.#parts.reconciler.preview(compiled, this.#passes.isHaproxyDown).catch(throwClearly),
     )
   }
 
@@ -317,8 +173,8 @@ export class Balancer implements AsyncDisposable {
     const compiled = await this.#compile(config)
     const { clock, reconciler } = this.#parts
     // Wait before this job begins, because it blocks all other updates of HAProxy.
-    await sleep(clock, reconciler.reloadWaitMs(), this.#abort.signal)
-    const receipt = await this.#jobs.run(() => this.#changeConfig(compiled, order))
+    await sleep(clock, reconciler.reloadWaitMs(), this.#passes.signal)
+    const receipt = await this.#passes.betweenPasses(() => this.#changeConfig(compiled, order))
     this.#startProblem = undefined
     this.wake()
     return receipt
@@ -330,8 +186,10 @@ export class Balancer implements AsyncDisposable {
    */
   async reload(author: Author): Promise<void> {
     const { clock, reconciler } = this.#parts
-    await sleep(clock, reconciler.reloadWaitMs(), this.#abort.signal)
-    await this.#jobs.run(() => this.#changeConfig(reconciler.layout, { ...author, reload: true }))
+    await sleep(clock, reconciler.reloadWaitMs(), this.#passes.signal)
+    await this.#passes.betweenPasses(() =>
+      this.#changeConfig(reconciler.layout, { ...author, reload: true }),
+    )
     this.wake()
   }
 
@@ -346,7 +204,7 @@ export class Balancer implements AsyncDisposable {
     await requestQueue.setPools([...removedPools, ...newPools])
     try {
       return await reconciler
-        .change(compiled, order, this.#isHaproxyDown, this.#abort.signal)
+        .change(compiled, order, this.#passes.isHaproxyDown, this.#passes.signal)
         .catch(throwClearly)
     } finally {
       await requestQueue.setPools(queuedPools(reconciler.layout.config))
@@ -369,7 +227,7 @@ export class Balancer implements AsyncDisposable {
    * @throws RuntimeSocketError, UnknownReplyError
    */
   setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
-    return this.#jobs.run(() => this.#parts.reconciler.setFiles(texts, author))
+    return this.#passes.betweenPasses(() => this.#parts.reconciler.setFiles(texts, author))
   }
 
   /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
@@ -387,15 +245,14 @@ export class Balancer implements AsyncDisposable {
     this.#parts.reconciler.decisions.table.readmit(pool, endpoint)
   }
 
+  /** Asks for a pass. */
   wake(): void {
-    if (this.#abort.signal.aborted) return
-    this.#isPassRequested = true
-    this.#passLoop ??= this.#runPasses()
+    this.#passes.wake()
   }
 
   /** Resolves when no pass is running or requested, even if the last one has failed. */
-  async whenIdle(): Promise<void> {
-    while (this.#passLoop !== undefined) await this.#passLoop
+  whenIdle(): Promise<void> {
+    return this.#passes.whenIdle()
   }
 
   /** Adds the member's name after each slot in a line of HAProxy's log: `web/slot1 (web-1)`. */
@@ -420,31 +277,7 @@ export class Balancer implements AsyncDisposable {
 
   /** Reads a line of the access log. @returns undefined for other lines */
   readAccessLine(line: string): AccessRecord | undefined {
-    const found = parseAccessLine(line)
-    if (found === undefined) return undefined
-    const { backend, server, address, ...request } = found
-    const { decisions, layout } = this.#parts.reconciler
-    const pool = poolOf(backend)
-    const member =
-      decisions.table.get(pool, address)?.wanted.name ??
-      layout.memberInSlot(`${pool}/${server}`, address) ??
-      (layout.usesSlots ? address : server)
-    const hasServer = server !== '<NOSRV>' && server !== 'door'
-    const isRepeated = layout.config.pools[pool]?.retries.attempts !== 0
-    // `muster_watch` has answered for a server that closed the connection, or was too slow.
-    const isWatched = hasServer && request.ending === 'LH'
-    const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? request.ending
-    const isSuspect = isWatched && ending === 'SH' && backend === pool && isRepeated
-    const isStalledUpload = isWatched && ending === 'sH'
-    return {
-      ...request,
-      ending,
-      isSuspect,
-      isStalledUpload,
-      pool,
-      server: hasServer ? member : undefined,
-      address: hasServer ? address : undefined,
-    }
+    return accessRecordOf(line, this.#parts.reconciler)
   }
 
   /** Returns the certificates that HAProxy has loaded. Undefined just after the start. */
@@ -452,18 +285,10 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.reconciler.files.certificates
   }
 
-  /**
-   * Returns the name under which the requests of a backend count: its pool, or else its own name.
-   * @returns undefined for the dashboard, for Muster's tables, for names without a site, and for a statistics page, which answers a browser's `/favicon.ico` with 503
-   */
+  /** Returns the name under which the requests of a backend count. Undefined: they do not count. */
   poolOfBackend(backend: string): string | undefined {
     const { control, reconciler } = this.#parts
-    const name = poolOf(backend)
-    if ([NO_SITE_POOL, VISITORS_TABLE, STREAMS_TABLE].includes(name)) return undefined
-    if (reconciler.layout.hasPool(name)) return name
-    const pool = reconciler.layout.staticServers()?.poolOf(backend)
-    if (pool !== undefined) return pool
-    return backend === DASHBOARD_BACKEND || isStatisticsPage(control.loaded, backend) ? undefined : name
+    return poolOfBackend(backend, reconciler.layout, control.loaded)
   }
 
   /** Returns the endpoints of members for a `backend/server` to which the template has given another port, or none. */
@@ -474,11 +299,7 @@ export class Balancer implements AsyncDisposable {
   /** Returns a function that tells whether HAProxy itself listens at an address. */
   frontendTest(): (address: Address) => boolean {
     const { control, reconciler } = this.#parts
-    const binds = new Set(bindAddresses(control.loaded).map(bind => bind.replace(/^ipv[46]@/, '')))
-    const isHere = (ip: string) => ip === reconciler.layout.config.node.ip || /^127\.|^::1$/.test(ip)
-    return ({ ip, port }) =>
-      binds.has(formatAddress({ ip, port })) ||
-      (isHere(ip) && ['', '*', '0.0.0.0', '::', '[::]'].some(any => binds.has(`${any}:${port}`)))
+    return frontendTest(control.loaded, reconciler.layout.config.node.ip)
   }
 
   /** Reads the counters of all backends. A reload does not reset them. @throws RuntimeSocketError */
@@ -498,10 +319,10 @@ export class Balancer implements AsyncDisposable {
   }
 
   status(): BalancerStatus {
-    const { control, reconciler, haproxyProcess, version, requestQueue } = this.#parts
-    const passProblem = this.#lastFailure === undefined ? undefined : problemOf(this.#lastFailure)
-    const pools = Object.keys(reconciler.layout.config.pools).filter(name => name !== NO_SITE_POOL)
-    const isUnreachable = this.#lastFailure instanceof RuntimeSocketError
+    const { control, reconciler, haproxyProcess, version } = this.#parts
+    const { lastFailure } = this.#passes
+    const passProblem = lastFailure === undefined ? undefined : problemOf(lastFailure)
+    const isUnreachable = lastFailure instanceof RuntimeSocketError
     return {
       haproxy: {
         version,
@@ -510,22 +331,13 @@ export class Balancer implements AsyncDisposable {
         adopted: this.#parts.wasHaproxyRunning,
         oldWorkers: control.oldWorkers,
       },
-      pools: pools.map(name => ({
-        name,
-        servers: this.#serverStatuses(name),
-        staticServers: this.#staticServers(name),
-        isDisabled: reconciler.layout.staticServers()?.areDisabled(name),
-        retries: reconciler.decisions.retries.get(name) ?? 0,
-        waiting: requestQueue.countWaiting(name),
-        ...(requestQueue.isStarting(name) && { isStarting: true }),
-        ...this.#poolInFile(name),
-      })),
+      pools: poolStatuses(this.#parts),
       reloads: reconciler.reloadCount,
       runtimeCommands: reconciler.commandCount,
-      refused: this.#refusedCount,
+      refused: this.#filter.refusedCount,
       problem: reconciler.problem ?? this.#startProblem ?? passProblem,
       missingSettings: missingSettings(control.loaded, reconciler.layout.config, server =>
-        this.#hasMember(server),
+        hasMember(server, this.#parts),
       ),
       lacksAccessLog: reconciler.layout.hasUserTemplate && !logsToStdout(control.loaded),
       drifts: reconciler.drift.reports,
@@ -534,12 +346,10 @@ export class Balancer implements AsyncDisposable {
   }
 
   async stop(options: { readonly keepHaproxy: boolean }): Promise<void> {
-    this.#abort.abort()
-    this.#timer?.cancel()
+    const stopping = this.#passes.stop()
     this.#stopProcessReports?.()
     this.#parts.reconciler.decisions.stop()
-    await this.#passLoop
-    await this.#jobs.run(() => Promise.resolve()) // waits for the running job
+    await stopping
     if (!options.keepHaproxy) {
       await this.#parts.haproxyProcess.stop()
       await this.#parts.control.removeSockets()
@@ -550,146 +360,6 @@ export class Balancer implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop({ keepHaproxy: true })
   }
-
-  /** Returns false for an invalid server. Counts it, and logs the first one of each member. */
-  #acceptServer(server: WantedServer): boolean {
-    const refusal = refusalOf(server)
-    if (refusal === undefined) return true
-    const { name } = server
-    this.#refusedCount++
-    if (!this.#warned.has(name) && this.#warned.size < WARNINGS_MAX) {
-      this.#warned.add(name)
-      this.#parts.log.warn({ member: JSON.stringify(name.slice(0, 128)), refusal }, 'endpoint refused')
-    }
-    return false
-  }
-
-  async #runPasses(): Promise<void> {
-    this.#timer?.cancel()
-    while (this.#isPassRequested && !this.#abort.signal.aborted) {
-      this.#isPassRequested = false
-      await this.#runPass()
-    }
-    this.#passLoop = undefined
-  }
-
-  async #runPass(): Promise<void> {
-    const { clock, reconciler, log } = this.#parts
-    try {
-      const nextPassAtMs = await this.#jobs.run(() => reconciler.run(this.#abort.signal))
-      this.#failureCount = 0
-      this.#lastFailure = undefined
-      this.#isHaproxyDown = false
-      this.#fileRepair.reset()
-      this.#wakeIn(Math.min(PASS_AT_LEAST_EVERY_MS, nextPassAtMs - clock.nowMs()))
-    } catch (failure) {
-      if (this.#abort.signal.aborted) return
-      if (this.#failureCount === 0)
-        log.warn({ error: messageOf(failure) }, 'updating HAProxy failed; Muster tries again')
-      this.#isHaproxyDown = isNotRunning(failure) && this.#failureCount >= FAILURES_UNTIL_DOWN
-      this.#lastFailure = await this.#repair(failure).catch((repairFailure: unknown) => repairFailure)
-      this.#isPassRequested = false // the timer starts the next attempt
-      this.#wakeIn(backoffMs(RETRY_BACKOFF, this.#failureCount))
-      this.#failureCount++
-    }
-  }
-
-  /** Replaces HAProxy's deleted master socket or broken file. @returns the failure to report */
-  async #repair(failure: unknown): Promise<unknown> {
-    const { control, haproxyProcess, log, reconciler } = this.#parts
-    if (!(failure instanceof RuntimeSocketError)) return failure
-    const pid = await control.recreateMasterSocket()
-    if (pid !== undefined)
-      log.warn({ pid }, "HAProxy's master socket was deleted; HAProxy is reloaded to make it again")
-    if (!isNotRunning(failure)) return failure
-    const renderFile = () => reconciler.renderFile()
-    const refusal = await this.#jobs.run(() => this.#fileRepair.repair(this.#isHaproxyDown, renderFile))
-    if (refusal === undefined && !this.#isHaproxyDown) return failure // HAProxy may just be restarting
-    const reason = refusal ?? haproxyProcess.status().reason ?? 'it is being started'
-    const message = `HAProxy does not run, nothing is served: ${reason}`
-    return new RuntimeSocketError(message, { cause: failure })
-  }
-
-  #wakeIn(delayMs: number): void {
-    this.#timer?.cancel()
-    if (!this.#abort.signal.aborted)
-      this.#timer = this.#parts.clock.after(Math.max(1, delayMs), () => this.wake())
-  }
-
-  /** Each pool takes a search of the whole file, and `status` is called several times a second. So the result is kept. */
-  #poolInFile(pool: string): PoolInFile {
-    const { loaded } = this.#parts.control
-    const { config } = this.#parts.reconciler.layout
-    if (this.#inFile?.loaded !== loaded || this.#inFile.config !== config)
-      this.#inFile = { loaded, config, pools: new Map() }
-    const known = this.#inFile.pools.get(pool)
-    if (known !== undefined) return known
-    const queued = queuedPools(config).find(({ name }) => name === pool)
-    const holdMs = queued !== undefined && usesDoor(loaded, queued.path) ? queued.waitMsMax : 0
-    const found = { holdMs, expects: expectedAnswer(loaded, pool) }
-    this.#inFile.pools.set(pool, found)
-    return found
-  }
-
-  #serverStatuses(pool: string): ServerStatus[] {
-    const { decisions, layout } = this.#parts.reconciler
-    const servers = decisions.table.all().filter(({ wanted }) => wanted.pool === pool)
-    return servers.map(server => {
-      const { name, ip, port, weight, isBackup, source } = server.wanted
-      const { targetState, reason: decided } = server.decision
-      const isPlain = ['announced', 'alive', 'listed'].includes(decided.code)
-      const reason: Reason =
-        isPlain && decisions.backupKeys.has(server.key) ? { code: 'backup-line' } : decided
-      const isDown = targetState === 'ready' && server.observed?.isUp !== true
-      const problem = reason.code === 'unproven' ? decisions.probeProblemOf(server.key) : undefined
-      const withProblem = problem === undefined ? reason : { ...reason, problem }
-      return {
-        name,
-        ip,
-        port,
-        weight,
-        isBackup: isBackup || decisions.backupKeys.has(server.key) || undefined,
-        slot: layout.slotOf(server),
-        state: isDown ? 'down' : targetState,
-        reason: isDown ? { ...withProblem, also: downReasonOf(server) } : withProblem,
-        downs: server.downs,
-        liveness: server.liveness,
-        source,
-      }
-    })
-  }
-
-  #staticServers(pool: string): StaticServerStatus[] {
-    const { control, reconciler } = this.#parts
-    return (reconciler.layout.staticServers()?.of(pool) ?? []).flatMap(({ key, name }) => {
-      const live = reconciler.observedServer(key)
-      if (live === undefined || this.#hasMember(key, pool)) return []
-      const { ip, port, admin, isUp } = live
-      const line = serverLines(control.loaded).get(key)
-      if (line === undefined && admin === 'maint') return [] // a free place of a `server-template`
-      const hasPort = port > 0 && line?.ipWithoutPort === undefined
-      const address = hasPort ? formatAddress(live) : ip
-      return [{ name, address, state: admin === 'ready' && !isUp ? 'down' : admin }]
-    })
-  }
-
-  /** @param server such as `web/app-1` */
-  #hasMember(server: string, pool = this.poolOfBackend(backendOf(server)) ?? ''): boolean {
-    const { reconciler } = this.#parts
-    const live = reconciler.observedServer(server)
-    if (live === undefined) return false
-    const [endpoint = formatAddress(live)] = this.endpointsOf(server) ?? []
-    return reconciler.decisions.table.get(pool, endpoint) !== undefined
-  }
-}
-
-/** @throws TemplateError */
-export async function loadTemplate(config: BalancerConfig): Promise<Render> {
-  const { template } = config
-  if (typeof template === 'string')
-    return compileTemplate(BUILT_IN_TEMPLATES[template], template, config)
-  const source = template.source ?? (await readTemplate(template.path))
-  return requireBindLine(await compileTemplate(source, template.path, config), template.path)
 }
 
 /** Finds the pools whose servers an operator has all drained. */
@@ -706,9 +376,4 @@ function throwClearly(failure: unknown): never {
   throw new RuntimeSocketError('HAProxy is just being started; try again in a moment', {
     cause: failure,
   })
-}
-
-function downReasonOf({ observed }: Server) {
-  if (observed === undefined) return { code: 'not-placed' } as const
-  return { code: observed.admin === 'maint' ? 'maintenance' : 'checks-fail' } as const
 }

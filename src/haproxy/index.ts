@@ -3,13 +3,9 @@
  * which can be the user's own. The balancer works in passes: it observes HAProxy, lets `pool`
  * decide, plans the changes and applies them. This module does not know Serf.
  */
-export {
-  type AccessRecord,
-  Balancer,
-  type BalancerDeps,
-  type BalancerStatus,
-  type ServerStatus,
-} from './balancer.ts'
+export type { AccessRecord } from './access-record.ts'
+export { Balancer, type BalancerDeps } from './balancer.ts'
+export type { BalancerStatus, ServerStatus } from './status.ts'
 export {
   type BalancerConfig,
   DASHBOARD_BACKEND,

@@ -1,5 +1,5 @@
 import { type Clock, type Log, messageOf, Scope, sleep } from '../base/index.ts'
-import { Balancer, type BalancerDeps, loadTemplate } from './balancer.ts'
+import { Balancer, type BalancerDeps } from './balancer.ts'
 import { assertRunDir, type BalancerConfig, socketPaths } from './config/config.ts'
 import { RequestQueue, queuedPools } from './drivers/request-queue.ts'
 import { servingPoolsQuery } from './drivers/queries.ts'
@@ -21,6 +21,7 @@ import {
   type HaproxyProblem,
   TemplateError,
 } from './config/errors.ts'
+import { loadTemplate } from './load-template.ts'
 import { Layout, maxconnFor } from './plan/layout.ts'
 import { renderSample } from './plan/static-servers.ts'
 import type { FormerState } from './apply/adoption.ts'

@@ -1,7 +1,7 @@
+import { loadTemplate } from '../../src/haproxy/load-template.ts'
 import { newServer, type WantedServer } from '../../src/pool/index.ts'
 import { assertRunDir, type BalancerConfig } from '../../src/haproxy/config/config.ts'
 import { Layout } from '../../src/haproxy/plan/layout.ts'
-import { loadTemplate } from '../../src/haproxy/balancer.ts'
 
 /** HAProxy needs these files to check a previewed one. */
 export { makeRunFiles } from '../../src/haproxy/drivers/files.ts'

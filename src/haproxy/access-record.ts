@@ -1,0 +1,51 @@
+/** Interprets the lines of HAProxy's access log. Pure. */
+import { type AccessLine, parseAccessLine } from './file/access-log.ts'
+import { poolOf } from '../pool/index.ts'
+import type { Reconciler } from './apply/reconciler.ts'
+
+/** A request in the access log. */
+export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | 'server'> {
+  readonly pool: string
+  /** The name of the server's member, or its address if the member is not known any more. */
+  readonly server: string | undefined
+  /** The server's `ip:port`. */
+  readonly address?: string | undefined
+  /** True for a repeatable request that has lost its last attempt, too. It may crash servers. */
+  readonly isSuspect: boolean
+  /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */
+  readonly isStalledUpload: boolean
+}
+
+/** The termination states that the answers of `muster_watch` stand for, by status. */
+const WATCH_ENDINGS: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
+
+/** @returns undefined if the line is not from the access log */
+export function accessRecordOf(
+  line: string,
+  { decisions, layout }: Pick<Reconciler, 'decisions' | 'layout'>,
+): AccessRecord | undefined {
+  const found = parseAccessLine(line)
+  if (found === undefined) return undefined
+  const { backend, server, address, ...request } = found
+  const pool = poolOf(backend)
+  const member =
+    decisions.table.get(pool, address)?.wanted.name ??
+    layout.memberInSlot(`${pool}/${server}`, address) ??
+    (layout.usesSlots ? address : server)
+  const hasServer = server !== '<NOSRV>' && server !== 'door'
+  const isRepeated = layout.config.pools[pool]?.retries.attempts !== 0
+  // `muster_watch` has answered for a server that closed the connection, or was too slow.
+  const isWatched = hasServer && request.ending === 'LH'
+  const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? request.ending
+  const isSuspect = isWatched && ending === 'SH' && backend === pool && isRepeated
+  const isStalledUpload = isWatched && ending === 'sH'
+  return {
+    ...request,
+    ending,
+    isSuspect,
+    isStalledUpload,
+    pool,
+    server: hasServer ? member : undefined,
+    address: hasServer ? address : undefined,
+  }
+}
