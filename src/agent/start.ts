@@ -82,7 +82,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const overrides = await keepOverrides(node)
   const docker = await createDockerProvider(node, containers)
   const providers = await startProviders(node, [docker])
-  const balancer = await startBalancer(node, { dashboard, providers })
+  const balancer = await startBalancer(node, { dashboard, docker, providers })
   const { balancing } = balancer
   const stickTables = await shareStickTables(node, balancing)
   const addresses = await shareAddresses(node, balancing, stickTables)

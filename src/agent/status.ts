@@ -8,7 +8,9 @@ import { formatAddress, VERSION } from '../base/index.ts'
 import { memberOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
-import { type Balancing, haproxyProcessOf } from './balancer/balancing.ts'
+import type { Balancing } from './balancer/balancing.ts'
+import { haproxyProcessOf } from './balancer/haproxy-process.ts'
+import { readOpenRequests } from './balancer/open-requests.ts'
 import { certificateReport } from './certificates/report.ts'
 import { toSentence } from '../messages/index.ts'
 import { quickReport, recentFailureOf, replacementOf, type Sources } from '../diagnostics/index.ts'
@@ -97,7 +99,7 @@ async function balancerReport(
   const { haproxy, problem, reloads, pools, refused, guards, drifts, missingSettings, lacksAccessLog } =
     balancing.status()
   const sites = balancing.containerSites()
-  const openRequests = await balancing.openRequests()
+  const openRequests = await readOpenRequests(balancing)
   return {
     haproxy: {
       pid: haproxyProcessOf(supervisor).status().pid,

@@ -5,8 +5,6 @@ import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import type { MemberStates, NamedServer, Source, WantedServer } from '../pool/index.ts'
 import type { Workload } from './registry.ts'
-import type { MemberContainers } from './routes/container-sites.ts'
-import type { RouteClaim } from './routes/route-group.ts'
 
 /**
  * Tells a balancer which servers exist. It does not decide which of them get traffic.
@@ -26,10 +24,6 @@ export interface Provider {
   configure?(settings: BalancerSettings): void
   /** Learns that HAProxy's checks of a server have begun to fail. */
   doubt?(server: NamedServer): void
-  /** The host names and paths that its servers ask for. The balancer decides which they get. */
-  readonly routes?: RouteSource
-  /** The containers with labels that it knows, also those that are no servers. */
-  containers?(): readonly MemberContainers[]
   /** Only if an engine runs its servers. The pool's `scale` then sets their number. */
   readonly workload?: Workload | undefined
 }
@@ -55,20 +49,6 @@ export interface RingState {
   readonly joinedAtMs: number | undefined
   /** How many invalid tags were read since the start. */
   readonly invalidTagCount: number
-}
-
-/** The routes that containers ask for. Whoever changes `claims` must apply the balancer's settings again. */
-export interface RouteSource {
-  /** The first claim comes first. */
-  readonly claims: readonly RouteClaim[]
-  /** Host names that claims have had. Their requests must reach no other pool. */
-  readonly formerHosts: readonly string[]
-  /** The pools of `muster.yaml` that have ever had a server or a member. */
-  readonly usedPools: readonly string[]
-  /** @param hosts the names that the balancer has given to claims */
-  remember(hosts: readonly string[]): void
-  /** @param pools those of `muster.yaml` that have a server or a member now */
-  rememberPools(pools: readonly string[]): void
 }
 
 /**

@@ -4,8 +4,7 @@ import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '../pool/index.ts'
 import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
-import type { Provider, RingState, RouteSource } from './provider.ts'
-import type { MemberContainers } from './routes/container-sites.ts'
+import type { Provider, RingState } from './provider.ts'
 import type { ProviderSettings } from '../config/index.ts'
 import type { Workload } from '../placement/index.ts'
 
@@ -18,7 +17,6 @@ export interface AllServers {
 
 /** All providers of one balancer, as one. */
 export class Providers {
-  readonly routes: RouteSource
   readonly #ofRing: readonly Provider[]
   readonly #ofPools: PoolProviders
   /** The servers in the previous agent's lists, until the first call of `list`. */
@@ -30,7 +28,6 @@ export class Providers {
   private constructor(ofRing: readonly Provider[], ofPools: PoolProviders) {
     this.#ofRing = ofRing
     this.#ofPools = ofPools
-    this.routes = allRoutesOf(ofRing.flatMap(({ routes }) => routes ?? []))
   }
 
   /**
@@ -105,11 +102,6 @@ export class Providers {
     }
   }
 
-  /** Returns the containers with labels of all members. */
-  containers(): MemberContainers[] {
-    return this.#ofRing.flatMap(provider => provider.containers?.() ?? [])
-  }
-
   warnings(): Warning[] {
     const own = this.#all().flatMap(provider => provider.warnings?.() ?? [])
     return [...this.#ofPools.warnings(), ...own, ...this.#closedPools]
@@ -152,24 +144,4 @@ function closedPoolWarning(server: WantedServer, isListed: boolean): Warning {
   const { host: member, name, pool } = server
   const code = isListed ? 'member-is-listed' : 'pool-without-ring'
   return { code, member, server: name, address: formatAddress(server), pool }
-}
-
-function allRoutesOf(sources: readonly RouteSource[]): RouteSource {
-  return {
-    get claims() {
-      return sources.flatMap(({ claims }) => claims)
-    },
-    get formerHosts() {
-      return sources.flatMap(({ formerHosts }) => formerHosts)
-    },
-    get usedPools() {
-      return sources.flatMap(({ usedPools }) => usedPools)
-    },
-    rememberPools(pools) {
-      for (const source of sources) source.rememberPools(pools)
-    },
-    remember(hosts) {
-      for (const source of sources) source.remember(hosts)
-    },
-  }
 }

@@ -1,6 +1,6 @@
 import { type Clock, type Log, messageOf, MusterError } from '../../base/index.ts'
-import type { SettingsWithTemplate } from '../balancer/balancing.ts'
 import type { BalancerSettings } from '../../config/index.ts'
+import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import { GenerationFiles } from './drivers/generation-files.ts'
 import { digestOf, type Generation, type Rollback } from './stored-generation.ts'
 

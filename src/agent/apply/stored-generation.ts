@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import { balancer } from '../../haproxy/config/schema.ts'
-import type { SettingsWithTemplate } from '../balancer/balancing.ts'
+import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 
 /** A configuration of the balancer that is or was in force. */
 export interface Generation extends SettingsWithTemplate {

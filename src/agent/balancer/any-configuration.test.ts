@@ -8,7 +8,7 @@ import { makeRunFiles, preview } from '../../../test/support/preview.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { type Random, seededRandom } from '../../base/index.ts'
 import { loadConfig } from '../../config/index.ts'
-import { balancerConfigOf } from './balancing.ts'
+import { balancerConfigOf } from './balancer-config.ts'
 
 /** For other configurations, change these two. */
 const COUNT = 60

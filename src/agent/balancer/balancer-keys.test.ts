@@ -8,8 +8,8 @@ import { silentLog } from '../../base/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { jsonSchema, type JsonSchema } from '../../../schema/document.ts'
-import { balancerConfigOf } from './balancing.ts'
 import { ServerView } from '../../providers/gossip/servers.ts'
+import { balancerConfigOf } from './balancer-config.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'mbk-'))
 afterAll(() => rmSync(directory, { recursive: true }))

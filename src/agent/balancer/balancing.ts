@@ -1,15 +1,11 @@
 import { join } from 'node:path'
-import { CertificateFiles } from '../../acme/index.ts'
 import type { ReportProvider } from '../../api/index.ts'
 import {
   componentLog,
   type Deps,
-  formatAddress,
-  groupBy,
   hasCode,
   hideSecrets,
   Listeners,
-  MusterError,
   type Scope,
 } from '../../base/index.ts'
 import type {
@@ -18,43 +14,39 @@ import type {
   BalancerStatus,
   Cause,
   ServerStatistics,
-  HaproxyProcess,
   Order,
   Preview,
   Receipt,
   ServerStatus,
 } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
-import { poolOf, serverKey, toNamedServer, type WantedServer } from '../../pool/index.ts'
+import { toNamedServer } from '../../pool/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
-import { acmeHosts } from '../certificates/start-certificates.ts'
+import type { Supervisor } from '../../supervisor/index.ts'
 import type { AgentConfig, BalancerSettings, ProviderSettings } from '../../config/index.ts'
 import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
 import { concurrenciesIn, type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
 import {
-  type Admission,
-  admit,
-  claimKey,
   type ContainerSite,
   containerSites,
-  findRefusedRoutes,
-  isAdmitted,
-  LABEL_POOL_PREFIX,
+  type DockerProvider,
+  LabelRoutes,
   type Providers,
-  type RouteClaim,
-  type RouteSource,
+  type RoutePlan,
 } from '../../providers/index.ts'
+import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
 import { copyAccessLog } from './copy-access-log.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
 import { AccessLogReader, Metrics } from '../../metrics/index.ts'
-import { type GuestRefusal, type Warning, logWithSentences, toSentence } from '../../messages/index.ts'
+import { type Warning, logWithSentences } from '../../messages/index.ts'
+import { haproxyProcessOf } from './haproxy-process.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
   readonly serf: Engine
   readonly peers: PeerQueries
+  readonly docker: DockerProvider
   readonly supervisor: Supervisor
   readonly journalWriter: JournalWriter
 }
@@ -72,16 +64,9 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly metrics: Metrics
 }
 
-/** The balancer's settings, with the text of the user's template. */
-export interface SettingsWithTemplate {
-  readonly settings: BalancerSettings
-  /** The stored text, for a rollback. If it is missing, the template's file is read. */
-  readonly template?: string | undefined
-}
+const WARNINGS_MAX = 20
 
-const REFUSALS_MAX = 20
-
-/** The balancer of this node. Its pools have the servers that its providers give. */
+/** Connects this node's balancer with its providers, its label routes and the operators' drains. */
 export class Balancing implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
@@ -93,27 +78,12 @@ export class Balancing implements BalancerForDrains {
   readonly #settingsChanges: Listeners
   readonly #deps: BalancingDeps
   readonly #config: AgentConfig
-  /** The settings in force, without the routes of containers. */
-  #own: BalancerSettings
-  #admission: Admission<BalancerSettings>
-  /** Defined during a change, because HAProxy has the new pools before the reload has ended. */
-  #nextTitles: ReadonlyMap<string, string> | undefined
-  /** HAProxy's words about the routes that it refuses together with `#own`. */
-  #refusedRoutes: ReadonlyMap<string, string> = new Map()
-  #refusedServers: GuestRefusal[] = []
-  /** The admitted servers that labels have announced. */
-  #labeled: readonly WantedServer[] = []
+  readonly #routes: LabelRoutes<BalancerSettings>
   #invalidTagCount = 0
 
-  constructor(
-    config: AgentConfig,
-    own: BalancerSettings,
-    admission: Admission<BalancerSettings>,
-    deps: BalancingDeps,
-  ) {
+  constructor(config: AgentConfig, routes: LabelRoutes<BalancerSettings>, deps: BalancingDeps) {
     this.#config = config
-    this.#own = own
-    this.#admission = admission
+    this.#routes = routes
     this.#deps = deps
     this.#settingsChanges = new Listeners('settings', deps.log)
     this.balancer = deps.balancer
@@ -134,56 +104,26 @@ export class Balancing implements BalancerForDrains {
     this.#invalidTagCount = ring?.invalidTagCount ?? 0
     const concurrencies = concurrenciesIn(this.#deps.serf.members())
     const options = { members, lists, causes, concurrencies, joinedAtMs: ring?.joinedAtMs }
-    const admitted = this.#withdrawRefused(servers)
+    const admitted = this.#routes.admitServers(servers, this.balancer.frontendTest())
     this.balancer.setServers(this.drains.markDrained(admitted), options)
-    this.#rememberUsedPools(admitted)
-    this.#labeled = admitted.filter(({ isLabeled, liveness }) => isLabeled && liveness === 'alive')
-  }
-
-  /** A member has the tag of its pool also while it has no server. */
-  #rememberUsedPools(servers: readonly WantedServer[]): void {
-    const { providers, serf } = this.#deps
-    const unused = Object.keys(this.#own.pools).filter(
-      pool => !providers.routes.usedPools.includes(pool),
+    this.#routes.rememberUsedPools(admitted, () =>
+      this.#deps.serf.members().flatMap(({ tags }) => unreadyPoolsIn(tags)),
     )
-    if (unused.length === 0) return
-    const used = new Set([
-      ...servers.filter(({ liveness }) => liveness === 'alive').map(({ pool }) => pool),
-      ...serf.members().flatMap(({ tags }) => unreadyPoolsIn(tags)),
-    ])
-    providers.routes.rememberPools(unused.filter(pool => used.has(pool)))
   }
 
-  /** Says what is wrong with providers, and which routes and servers are refused, unless `containerSites` has them. */
+  /** Says what is wrong with providers, with label routes, and with the servers of a user's template. */
   warnings(): Warning[] {
-    const { providers } = this.#deps
-    const told = providers.containers()
-    const addresses = new Set(
-      told.flatMap(({ containers }) =>
-        containers.flatMap(({ sites }) => sites.map(({ address }) => address)),
-      ),
-    )
-    const refusals = [
-      ...this.#admission.refusals.filter(
-        refusal => !told.some(({ member }) => member === refusal.member),
-      ),
-      ...this.#refusedServers.filter(
-        refusal => !('address' in refusal && addresses.has(refusal.address)),
-      ),
+    const all = [
+      ...this.#deps.providers.warnings(),
+      ...this.#routes.warnings(),
+      ...this.#downInTemplate(),
     ]
-    const weighted = [...groupBy(this.#labeled, ({ pool }) => pool)]
-      .filter(([pool]) => this.#own.pools[pool]?.balance === 'leastconn')
-      .filter(([, servers]) => new Set(servers.map(({ weight }) => weight).filter(Boolean)).size > 1)
-      .map(([pool]) => ({ code: 'weights-need-load', pool }) as const)
-    return [...providers.warnings(), ...refusals, ...weighted, ...this.#downInTemplate()].slice(
-      0,
-      REFUSALS_MAX,
-    )
+    return all.slice(0, WARNINGS_MAX)
   }
 
   /** No member reports the servers that only a user's template lists. */
   #downInTemplate(): Warning[] {
-    if (['slots', 'named'].includes(this.#own.template)) return []
+    if (['slots', 'named'].includes(this.settings().template)) return []
     return this.balancer.status().pools.flatMap(({ name: pool, staticServers }) =>
       staticServers
         .filter(({ state }) => state === 'down')
@@ -198,54 +138,26 @@ export class Balancing implements BalancerForDrains {
 
   /** Says for each container with labels, on all hosts, whether it is a server here, or why not. */
   containerSites(): ContainerSite[] {
-    const all = this.#deps.providers.containers().filter(({ containers }) => containers.length > 0)
-    if (all.length === 0) return []
-    const keys = new Set(
-      this.balancer
-        .status()
-        .pools.flatMap(({ name, servers }) =>
-          servers.map(server => serverKey(name, formatAddress(server))),
-        ),
-    )
-    const hasServer = (pool: string, address: string) => keys.has(serverKey(pool, address))
-    const decided = { admission: this.#admission, refusedServers: this.#refusedServers, hasServer }
-    return all.flatMap(ofMember => containerSites(ofMember, decided))
+    return this.#routes.containerSites(this.balancer)
   }
 
   /** The default pools that answer 404, because they have never been used. */
   unusedPools(): readonly string[] {
-    return this.#admission.unusedPools
-  }
-
-  #withdrawRefused(servers: readonly WantedServer[]): WantedServer[] {
-    const isFrontend = this.balancer.frontendTest()
-    this.#refusedServers = []
-    return servers.map(server => {
-      const { host: member, pool, liveness } = server
-      const isLoop = isFrontend(server)
-      if (!isLoop && isAdmitted(server, this.#own, this.#admission)) return server
-      const who = { member, pool, server: server.name, address: formatAddress(server) }
-      // The refusal of a route already names its container.
-      if (liveness === 'alive' && (isLoop || !pool.startsWith(LABEL_POOL_PREFIX)))
-        this.#refusedServers.push({ code: isLoop ? 'server-is-frontend' : 'pool-closed', ...who })
-      return { ...server, liveness: 'withdrawn' }
-    })
+    return this.#routes.inForce.unusedPools
   }
 
   /**
-   * Returns what a configuration would change, without the secrets in HAProxy's files. Writes a
-   * placeholder for each new name of `tls.hosts`, because HAProxy checks that its files exist.
+   * Returns what a configuration would change, without the secrets in HAProxy's files. Writes the
+   * placeholders of new certificates.
    * @throws the errors of `Balancer.plan`
    */
   async plan(next: SettingsWithTemplate): Promise<Preview> {
     await writePlaceholders(this.#config, next.settings, this.#deps.log)
-    const planWith = (refused: ReadonlyMap<string, string>) =>
-      this.balancer.plan(this.#configOf(next, this.#admit(next, refused)))
-    const known = this.#refusedRoutesFor(next)
-    let preview = await planWith(known)
-    const refused =
-      preview.refusal === undefined ? undefined : await this.#findRefusedRoutes(next, known)
-    if (refused !== undefined) preview = await planWith(refused)
+    const plan = this.#routes.plan(next.settings)
+    let preview = await this.#preview(next, plan.settings)
+    const reduced =
+      preview.refusal === undefined ? undefined : await this.#withoutRefusedRoutes(next, plan)
+    if (reduced !== undefined) preview = await this.#preview(next, reduced.settings)
     const { before, after } = preview
     return { ...preview, before: hideSecrets(before), after: hideSecrets(after, before) }
   }
@@ -262,80 +174,43 @@ export class Balancing implements BalancerForDrains {
     order: Order,
     access?: ProviderSettings,
   ): Promise<Receipt | undefined> {
-    const known = this.#refusedRoutesFor(next)
-    try {
-      return await this.#applyWithout(known, next, order, access)
-    } catch (failure) {
+    const { balancer, providers } = this.#deps
+    const putInForce = (plan: RoutePlan<BalancerSettings>) =>
+      this.#routes.putInForce(plan, settings => balancer.apply(this.#configOf(next, settings), order))
+    const plan = this.#routes.plan(next.settings)
+    const receipt = await putInForce(plan).catch(async (failure: unknown) => {
       const isRefused = hasCode(failure, 'BALANCER_CONFIG_REFUSED')
-      const refused = isRefused ? await this.#findRefusedRoutes(next, known) : undefined
-      if (refused === undefined) throw failure
-      return await this.#applyWithout(refused, next, order, access)
-    }
-  }
-
-  async #applyWithout(
-    refused: ReadonlyMap<string, string>,
-    next: SettingsWithTemplate,
-    order: Order,
-    access: ProviderSettings | undefined,
-  ) {
-    const { balancer, providers, log } = this.#deps
-    const admission = this.#admit(next, refused)
-    this.#nextTitles = new Map([...this.#admission.titles, ...admission.titles])
-    const receipt = await balancer.apply(this.#configOf(next, admission), order).finally(() => {
-      this.#nextTitles = undefined
+      const reduced = isRefused ? await this.#withoutRefusedRoutes(next, plan) : undefined
+      if (reduced === undefined) throw failure
+      return await putInForce(reduced)
     })
-    const logged = this.#admission.refusals.map(toSentence)
-    for (const sentence of admission.refusals.slice(0, REFUSALS_MAX).map(toSentence))
-      if (!logged.includes(sentence)) log.warn({}, sentence)
-    this.#own = next.settings
-    this.#admission = admission
-    this.#refusedRoutes = refused
     this.#settingsChanges.notify()
-    providers.routes.remember(admission.hosts)
-    const configured = providers.configure(admission.settings, access)
+    const configured = providers.configure(this.settings(), access)
     this.updateServers() // at once, so that no member enters a new pool that is closed to the ring
     await configured
     this.updateServers()
     return receipt
   }
 
-  /** With other settings, HAProxy may take a route that it has refused. */
-  #refusedRoutesFor({ settings }: SettingsWithTemplate): ReadonlyMap<string, string> {
-    if (JSON.stringify(settings) !== JSON.stringify(this.#own)) return new Map()
-    const keys = new Set(this.#deps.providers.routes.claims.map(claimKey))
-    return new Map([...this.#refusedRoutes].filter(([key]) => keys.has(key)))
+  #withoutRefusedRoutes(next: SettingsWithTemplate, plan: RoutePlan<BalancerSettings>) {
+    return this.#routes.planWithoutRefused(
+      plan,
+      async settings => (await this.#preview(next, settings)).refusal,
+    )
   }
 
-  /** @returns `known` and the newly found ones. Undefined if no route is the cause of HAProxy's refusal */
-  async #findRefusedRoutes(next: SettingsWithTemplate, known: ReadonlyMap<string, string>) {
-    const found = await findRefusedRoutes(this.#admit(next, known).admitted, async claims => {
-      const config = this.#configOf(next, this.#admit(next, known, claims))
-      return (await this.balancer.plan(config)).refusal
-    })
-    return found.size === 0 ? undefined : new Map([...known, ...found])
-  }
-
-  #admit(
-    { settings }: SettingsWithTemplate,
-    refusedByHaproxy: ReadonlyMap<string, string>,
-    claims: readonly RouteClaim[] = this.#deps.providers.routes.claims,
-  ) {
-    return admit(settings, {
-      ...guestsOf(this.#config, this.#deps.providers.routes),
-      claims,
-      refusedByHaproxy,
-    })
+  #preview(next: SettingsWithTemplate, settings: BalancerSettings): Promise<Preview> {
+    return this.balancer.plan(this.#configOf(next, settings))
   }
 
   /** The settings in force: those in the files, or those of a rollback. With the routes of containers. */
   settings(): BalancerSettings {
-    return this.#admission.settings
+    return this.#routes.inForce.settings
   }
 
   /** The names for people of the pools that labels have made. */
   titles(): ReadonlyMap<string, string> {
-    return this.#nextTitles ?? this.#admission.titles
+    return this.#routes.titles()
   }
 
   /** Reports that `settings` may have changed. @returns a function that ends the reports */
@@ -374,28 +249,6 @@ export class Balancing implements BalancerForDrains {
     return this.settings().pools[pool]?.sticky != null
   }
 
-  /**
-   * Asks HAProxy for the open requests of all servers. Returns undefined if HAProxy does not
-   * answer, otherwise a function that gives the number for one server.
-   */
-  async openRequests(): Promise<((pool: string, address: string) => number) | undefined> {
-    const { pools } = this.balancer.status()
-    const addresses = pools.flatMap(({ servers }) => servers.map(formatAddress))
-    const requests = await this.countRequests(addresses).catch((failure: unknown) => {
-      if (failure instanceof MusterError) return undefined
-      throw failure
-    })
-    if (requests === undefined) return undefined
-    return (pool, address) => {
-      // A template can name this pool's backends freely. So count the requests in all backends
-      // except those of other pools.
-      const otherPools = pools.map(({ name }) => name).filter(name => name !== pool)
-      const counts = [...(requests.get(address)?.servers ?? [])]
-      const own = counts.filter(([server]) => !otherPools.includes(poolOf(server)))
-      return own.reduce((sum, [, count]) => sum + count, 0)
-    }
-  }
-
   /** Returns the status with operators' drains. `refused` also counts members' invalid tags. */
   status(): BalancerStatus {
     const status = this.balancer.status()
@@ -409,7 +262,7 @@ export class Balancing implements BalancerForDrains {
     return { ...status, pools, refused: status.refused + this.#invalidTagCount }
   }
 
-  #configOf(next: SettingsWithTemplate, { settings }: Admission<BalancerSettings>): BalancerConfig {
+  #configOf(next: SettingsWithTemplate, settings: BalancerSettings): BalancerConfig {
     return balancerConfigOf(this.#config, { ...next, settings }, this.#deps.serf.local().ip)
   }
 
@@ -433,12 +286,18 @@ export async function startBalancing(
   signal?: AbortSignal,
 ): Promise<Balancing> {
   const haproxy = await import('../../haproxy/index.ts')
-  const { clock, serf, supervisor, journalWriter, providers } = deps
-  const admission = admit(initial.settings, guestsOf(config, providers.routes))
-  const { settings } = admission
+  const { clock, serf, supervisor, journalWriter, providers, docker } = deps
+  const log = logWithSentences(componentLog(deps.log, 'balancer'))
+  const routes = new LabelRoutes(initial.settings, {
+    log,
+    self: config.node.name,
+    dashboardHost: config.dashboard.host,
+    source: docker.routes,
+    containers: () => docker.containers(),
+  })
+  const { settings } = routes.inForce
   await providers.configure(settings)
   const ip = serf.local().ip
-  const log = logWithSentences(componentLog(deps.log, 'balancer'))
   let balancer: Balancer | undefined // undefined when HAProxy prints its first lines
   const print = (line: string) => {
     if (!haproxy.isLuaNoise(line))
@@ -457,7 +316,7 @@ export async function startBalancing(
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.endpointsOf(server)
   const longSessions = () => haproxy.longSessions(paths, clock)
-  const balancing = new Balancing(config, initial.settings, admission, {
+  const balancing = new Balancing(config, routes, {
     clock,
     log,
     serf,
@@ -505,116 +364,4 @@ export async function startBalancing(
   scope.run(stop => copyAccessLog(copyDeps, stop))
   balancing.updateServers()
   return balancing
-}
-
-function guestsOf({ node, dashboard }: AgentConfig, { claims, formerHosts, usedPools }: RouteSource) {
-  const refusedByHaproxy = new Map<string, string>()
-  return {
-    self: node.name,
-    dashboardHost: dashboard.host,
-    claims,
-    formerHosts,
-    usedPools,
-    refusedByHaproxy,
-  }
-}
-
-/** Room for about half a million requests. */
-const ACCESS_LOG_BYTES_MAX = 64 * 2 ** 20
-
-/** Times in ms. 0: no limit for restarts, because no request is answered without HAProxy. */
-const RESTART = { min: 20, max: 2_000, stable: 5_000, quarantine_after: 0 }
-
-/** Lets the supervisor run HAProxy like any other service. */
-export function haproxyProcessOf(supervisor: Supervisor): HaproxyProcess {
-  return {
-    start({ name, command, stopSignal, stopTimeoutMs }, pidToAdopt) {
-      const haproxy = makeServiceSpec(name, command, {
-        stdoutLog: { name: ACCESS_LOG, maxBytes: ACCESS_LOG_BYTES_MAX },
-        // HAProxy is no server in a pool, so nothing drains it.
-        stop: { signal: stopSignal, timeout: stopTimeoutMs, drain: 0, silent: 'proceed' },
-        restart: RESTART,
-        keepWhenChanged: true, // a replacement would interrupt the traffic
-        ...(pidToAdopt === undefined ? {} : { runningPid: pidToAdopt }),
-      })
-      return supervisor.setServices('balancer', [haproxy])
-    },
-    status() {
-      const haproxy = supervisor.services().find(({ owner }) => owner === 'balancer')
-      const { state = 'stopped', pid, reason } = haproxy ?? {}
-      return { state, pid, reason: reason && toSentence(reason) }
-    },
-    stop: () => supervisor.stopServices({ owner: 'balancer' }),
-    onChange: listener =>
-      supervisor.onChange(({ owner }) => {
-        if (owner === 'balancer') listener()
-      }),
-  }
-}
-
-/** @param ip the address of this node */
-export function balancerConfigOf(
-  {
-    run_dir,
-    state_dir,
-    node,
-    dashboard,
-  }: Pick<AgentConfig, 'run_dir' | 'state_dir' | 'node' | 'dashboard'>,
-  { settings, template: templateText }: SettingsWithTemplate,
-  ip: string,
-): BalancerConfig {
-  const { template: nameOrPath, config: configPath } = settings
-  const isBuiltIn = nameOrPath === 'slots' || nameOrPath === 'named'
-  const files = new CertificateFiles(state_dir)
-  const certificates = new Map(acmeHosts(settings).map(host => [host, files.pemPath(host)]))
-  return {
-    ...settings,
-    acme: { certificates, accountMap: files.accountMap },
-    template: isBuiltIn ? nameOrPath : { path: nameOrPath, source: templateText },
-    dashboardHost: dashboard.host,
-    configPath,
-    runDir: run_dir,
-    node: { name: node.name, ip },
-  }
-}
-
-async function writePlaceholders(
-  { state_dir }: AgentConfig,
-  settings: BalancerSettings,
-  log: Deps['log'],
-): Promise<void> {
-  const [files, hosts] = [new CertificateFiles(state_dir), acmeHosts(settings)]
-  await files.putDamagedAside(hosts, log)
-  await files.writePlaceholders(hosts)
-}
-
-/**
- * Checks the balancer's template, its addresses and HAProxy before any service is started. Writes
- * the first files that HAProxy needs for this.
- * @throws the errors of `assertStartable`. The message of a `BindError` begins with the setting
- * that contains the address
- */
-export async function checkBalancing(config: AgentConfig, deps: Omit<Deps, 'random'>): Promise<void> {
-  const { balancer: settings, cluster } = config
-  if (settings === undefined) return
-  const { assertStartable, BindError } = await import('../../haproxy/index.ts')
-  await writePlaceholders(config, settings, deps.log)
-  try {
-    await assertStartable(balancerConfigOf(config, { settings }, cluster.bind.ip), deps)
-  } catch (cause) {
-    if (!(cause instanceof BindError)) throw cause
-    const setting = settingWithAddress(cause.address, settings)
-    throw new BindError(`${setting}: ${cause.message}`, cause.address, { cause })
-  }
-}
-
-function settingWithAddress(address: string, { frontends, stats, template }: BalancerSettings): string {
-  // Parameters can follow the address after a space.
-  const contains = (binds: readonly string[] = []) => binds.some(bind => bind.split(' ')[0] === address)
-  for (const [name, { bind, tls }] of Object.entries(frontends)) {
-    if (contains(bind)) return `balancer.frontends.${name}.bind`
-    if (contains(tls?.bind)) return `balancer.frontends.${name}.tls.bind`
-  }
-  if (stats !== false && formatAddress(stats) === address) return 'balancer.stats'
-  return `balancer.template (${template})` // the template can have addresses of its own
 }

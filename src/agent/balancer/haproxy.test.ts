@@ -6,8 +6,9 @@ import { type BalancerConfig, startBalancer } from '../../haproxy/index.ts'
 import { silentLog, systemClock, systemRandom } from '../../base/index.ts'
 import { type ServiceSpec, startSupervisor, type Supervisor } from '../../supervisor/index.ts'
 import { loadConfig } from '../../config/index.ts'
-import { balancerConfigOf, haproxyProcessOf } from './balancing.ts'
+import { balancerConfigOf } from './balancer-config.ts'
 import { settingsOf } from '../../../test/support/balancer-settings.ts'
+import { haproxyProcessOf } from './haproxy-process.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 

@@ -1,7 +1,7 @@
 import { withoutSecrets } from '../../base/index.ts'
 import { balancer } from '../../haproxy/config/schema.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { balancerConfigOf } from './balancing.ts'
+import { balancerConfigOf } from './balancer-config.ts'
 
 /** Returns the text of a template that the setting `balancer.template` can name. */
 export async function builtInTemplate(name: 'slots' | 'named'): Promise<string> {

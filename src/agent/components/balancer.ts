@@ -2,10 +2,11 @@ import { join } from 'node:path'
 import type { Certificates } from '../../acme/index.ts'
 import { componentLog } from '../../base/index.ts'
 import type { CertificateMessage } from '../../messages/index.ts'
-import type { Providers } from '../../providers/index.ts'
+import type { DockerProvider, Providers } from '../../providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { Generations } from '../apply/generations.ts'
-import { type Balancing, checkBalancing, startBalancing } from '../balancer/balancing.ts'
+import { checkBalancing } from '../balancer/balancer-config.ts'
+import { type Balancing, startBalancing } from '../balancer/balancing.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
 import { certificateMessages, certificateWarnings } from '../certificates/report.ts'
 import { keepCertificates, startCertificates } from '../certificates/start-certificates.ts'
@@ -28,10 +29,10 @@ export function checkBalancer({ config, clock, log }: HostContext): Promise<void
 /** Starts or adopts HAProxy, with its certificates, if this node is a balancer. */
 export async function startBalancer(
   node: NodeContext,
-  parts: { dashboard: Dashboard; providers: Providers | undefined },
+  parts: { dashboard: Dashboard; docker: DockerProvider; providers: Providers | undefined },
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
-  const { dashboard, providers } = parts
+  const { dashboard, docker, providers } = parts
   const { requestCertificates } = node.peers
   const generations = new Generations(join(config.state_dir, 'generations'), node)
   const inForce = config.balancer && (await generations.load(config.balancer))
@@ -41,7 +42,7 @@ export async function startBalancer(
   const balancing =
     inForce &&
     providers &&
-    (await startBalancing(config, inForce, { ...node, providers }, scope, signal))
+    (await startBalancing(config, inForce, { ...node, docker, providers }, scope, signal))
   if (balancing !== undefined) await dashboard.listenForHaproxy()
   await balancing?.metrics.start(scope)
   // Not while a rollback is in force, because `record` would end it.

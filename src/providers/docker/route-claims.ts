@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { groupBy, Listeners, type Log, messageOf, type StateFile } from '../../base/index.ts'
-import type { RouteSource } from '../provider.ts'
+import type { RouteSource } from '../routes/label-routes.ts'
 import {
   groupKey,
   RouteClaim,

@@ -1,0 +1,81 @@
+/** Translates the agent's configuration for the module `haproxy`, and checks it before the start. */
+import { CertificateFiles } from '../../acme/index.ts'
+import { type Deps, formatAddress } from '../../base/index.ts'
+import type { BalancerConfig } from '../../haproxy/index.ts'
+import { acmeHosts } from '../certificates/start-certificates.ts'
+import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
+
+/** The balancer's settings, with the text of the user's template. */
+export interface SettingsWithTemplate {
+  readonly settings: BalancerSettings
+  /** The stored text, for a rollback. If it is missing, the template's file is read. */
+  readonly template?: string | undefined
+}
+
+/** @param ip the address of this node */
+export function balancerConfigOf(
+  {
+    run_dir,
+    state_dir,
+    node,
+    dashboard,
+  }: Pick<AgentConfig, 'run_dir' | 'state_dir' | 'node' | 'dashboard'>,
+  { settings, template: templateText }: SettingsWithTemplate,
+  ip: string,
+): BalancerConfig {
+  const { template: nameOrPath, config: configPath } = settings
+  const isBuiltIn = nameOrPath === 'slots' || nameOrPath === 'named'
+  const files = new CertificateFiles(state_dir)
+  const certificates = new Map(acmeHosts(settings).map(host => [host, files.pemPath(host)]))
+  return {
+    ...settings,
+    acme: { certificates, accountMap: files.accountMap },
+    template: isBuiltIn ? nameOrPath : { path: nameOrPath, source: templateText },
+    dashboardHost: dashboard.host,
+    configPath,
+    runDir: run_dir,
+    node: { name: node.name, ip },
+  }
+}
+
+/** Writes a certificate for each new name of `tls.hosts`, because HAProxy checks that its files exist. */
+export async function writePlaceholders(
+  { state_dir }: AgentConfig,
+  settings: BalancerSettings,
+  log: Deps['log'],
+): Promise<void> {
+  const [files, hosts] = [new CertificateFiles(state_dir), acmeHosts(settings)]
+  await files.putDamagedAside(hosts, log)
+  await files.writePlaceholders(hosts)
+}
+
+/**
+ * Checks the balancer's template, its addresses and HAProxy before any service is started. Writes
+ * the first files that HAProxy needs for this.
+ * @throws the errors of `assertStartable`. The message of a `BindError` begins with the setting
+ * that contains the address
+ */
+export async function checkBalancing(config: AgentConfig, deps: Omit<Deps, 'random'>): Promise<void> {
+  const { balancer: settings, cluster } = config
+  if (settings === undefined) return
+  const { assertStartable, BindError } = await import('../../haproxy/index.ts')
+  await writePlaceholders(config, settings, deps.log)
+  try {
+    await assertStartable(balancerConfigOf(config, { settings }, cluster.bind.ip), deps)
+  } catch (cause) {
+    if (!(cause instanceof BindError)) throw cause
+    const setting = settingWithAddress(cause.address, settings)
+    throw new BindError(`${setting}: ${cause.message}`, cause.address, { cause })
+  }
+}
+
+function settingWithAddress(address: string, { frontends, stats, template }: BalancerSettings): string {
+  // Parameters can follow the address after a space.
+  const contains = (binds: readonly string[] = []) => binds.some(bind => bind.split(' ')[0] === address)
+  for (const [name, { bind, tls }] of Object.entries(frontends)) {
+    if (contains(bind)) return `balancer.frontends.${name}.bind`
+    if (contains(tls?.bind)) return `balancer.frontends.${name}.tls.bind`
+  }
+  if (stats !== false && formatAddress(stats) === address) return 'balancer.stats'
+  return `balancer.template (${template})` // the template can have addresses of its own
+}

@@ -1,0 +1,37 @@
+import type { HaproxyProcess } from '../../haproxy/index.ts'
+import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
+import { ACCESS_LOG } from '../../logs/index.ts'
+import { toSentence } from '../../messages/index.ts'
+
+/** Room for about half a million requests. */
+const ACCESS_LOG_BYTES_MAX = 64 * 2 ** 20
+
+/** Times in ms. 0: no limit for restarts, because no request is answered without HAProxy. */
+const RESTART = { min: 20, max: 2_000, stable: 5_000, quarantine_after: 0 }
+
+/** Lets the supervisor run HAProxy like any other service. */
+export function haproxyProcessOf(supervisor: Supervisor): HaproxyProcess {
+  return {
+    start({ name, command, stopSignal, stopTimeoutMs }, pidToAdopt) {
+      const haproxy = makeServiceSpec(name, command, {
+        stdoutLog: { name: ACCESS_LOG, maxBytes: ACCESS_LOG_BYTES_MAX },
+        // HAProxy is no server in a pool, so nothing drains it.
+        stop: { signal: stopSignal, timeout: stopTimeoutMs, drain: 0, silent: 'proceed' },
+        restart: RESTART,
+        keepWhenChanged: true, // a replacement would interrupt the traffic
+        ...(pidToAdopt === undefined ? {} : { runningPid: pidToAdopt }),
+      })
+      return supervisor.setServices('balancer', [haproxy])
+    },
+    status() {
+      const haproxy = supervisor.services().find(({ owner }) => owner === 'balancer')
+      const { state = 'stopped', pid, reason } = haproxy ?? {}
+      return { state, pid, reason: reason && toSentence(reason) }
+    },
+    stop: () => supervisor.stopServices({ owner: 'balancer' }),
+    onChange: listener =>
+      supervisor.onChange(({ owner }) => {
+        if (owner === 'balancer') listener()
+      }),
+  }
+}
