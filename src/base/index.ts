@@ -32,6 +32,7 @@ export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
 export { hintFor, nearest } from './nearest.ts'
 export { poll } from './poll.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
+export { DOWN_AFTER_MS, HOST_REPLICAS_MAX, REPLICAS_MAX } from './replica-limits.ts'
 export { Scope } from './scope.ts'
 export {
   hideSecrets,

@@ -6,6 +6,7 @@ import { isIP } from 'node:net'
 import * as z from 'zod'
 import { type Address, parseHostPort } from './address.ts'
 import { parseDuration } from './duration.ts'
+import { REPLICAS_MAX } from './replica-limits.ts'
 
 // Without `jitless`, zod compiles parsers. That is slower for a file that is parsed once or
 // twice.
@@ -113,4 +114,29 @@ export const section = <T extends z.ZodRawShape>(shape: T) => settings(shape).pr
 export const conflict = (path: readonly PropertyKey[], message: string) => {
   const params = { isConflict: true }
   return { code: 'custom' as const, path: [...path], message, input: undefined, params }
+}
+
+/** The settings that the `scale` of a service and the `scale` of a pool have in common. */
+export const replicaLimits = {
+  min: count(REPLICAS_MAX).describe(
+    'The lowest number of replicas. With 0, the last one stops when nobody comes, and the next request waits for a start.',
+  ),
+  max: count(REPLICAS_MAX).describe('The highest number of replicas.'),
+  down_after: duration
+    .refine(ms => ms >= 1_000 && ms <= 86_400_000, 'takes 1s to 24h')
+    .optional()
+    .describe('A replica stops when it has not been needed for this long. Default `10m`.'),
+}
+
+export const replicaConcurrency = z
+  .number('takes a number')
+  .positive('must be above 0')
+  .max(1e6)
+  .optional()
+
+export function checkReplicaLimits(
+  { min, max }: { min: number; max: number },
+  context: z.RefinementCtx,
+): void {
+  if (max < min) context.issues.push(conflict(['max'], `${max} is below min: ${min}`))
 }

@@ -10,17 +10,13 @@ export { readSavedPlacement, type SavedPlacement } from './saved.ts'
 export {
   type BalancerView,
   type Cause,
-  DOWN_AFTER_MS,
   type Effect,
   emptyShare,
-  HOST_REPLICAS_MAX,
   type Obstacle,
   OBSTACLES,
   type OwnService,
   type Peer,
   type Replica,
-  REPLICAS_MAX,
   type Share,
   type World,
 } from './world.ts'
-export type { Workload, WorkloadState } from './workload.ts'

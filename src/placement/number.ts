@@ -1,4 +1,5 @@
-import { type BalancerView, REPLICAS_MAX, type Share } from './world.ts'
+import { REPLICAS_MAX } from '../base/index.ts'
+import type { BalancerView, Share } from './world.ts'
 
 interface NumberSources {
   /** The number from `muster scale`. */

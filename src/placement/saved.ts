@@ -1,4 +1,4 @@
-import { REPLICAS_MAX } from './world.ts'
+import { REPLICAS_MAX } from '../base/index.ts'
 
 /** The few things that placement keeps on disk. It learns all else again. */
 export interface SavedPlacement {

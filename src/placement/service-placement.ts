@@ -1,4 +1,4 @@
-import { sumOf } from '../base/index.ts'
+import { HOST_REPLICAS_MAX, sumOf } from '../base/index.ts'
 import { type Host, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
 import type { Liveness } from './liveness.ts'
 import { numberInForce } from './number.ts'
@@ -11,7 +11,6 @@ import type { View } from './view.ts'
 import {
   type Cause,
   emptyShare,
-  HOST_REPLICAS_MAX,
   isSameShare,
   type Obstacle,
   type OwnService,

@@ -1,12 +1,5 @@
 /** The things that placement decides by, and what it asks for. */
 
-/** The highest number of replicas of one service, in the ring and on one host. */
-export const REPLICAS_MAX = 1_000
-export const HOST_REPLICAS_MAX = 200
-
-/** The default of `down_after`. With 5 minutes, 35 times as many requests were late in a simulation of rough traffic. */
-export const DOWN_AFTER_MS = 600_000
-
 /**
  * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
  * and already carries twice its usual load.

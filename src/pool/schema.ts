@@ -1,6 +1,20 @@
 /** The setting `balancer.pools.NAME.from`. It has one key for each provider. */
 import * as z from 'zod'
-import { conflict, duration, flag, line, listOf, path, port, settings, text } from '../base/schema.ts'
+import { DOWN_AFTER_MS } from '../base/index.ts'
+import {
+  checkReplicaLimits,
+  conflict,
+  duration,
+  flag,
+  line,
+  listOf,
+  path,
+  port,
+  replicaConcurrency,
+  replicaLimits,
+  settings,
+  text,
+} from '../base/schema.ts'
 
 const registryName = line.regex(/^\w[^/]{0,254}$/, 'takes a name such as web, without a slash')
 
@@ -172,3 +186,26 @@ export function enginesIn(given: From | null | undefined): string[] {
   const engines = Object.keys(given ?? {}).filter(key => ['swarm', 'nomad', 'kubernetes'].includes(key))
   return given?.consul?.nomad_job === undefined ? engines : [...engines, 'consul']
 }
+
+/** The setting `balancer.pools.NAME.scale`. */
+export const poolScale = settings({
+  ...replicaLimits,
+  concurrency: replicaConcurrency.describe(
+    'The requests that a replica works on at once: workers × threads, or about 3 for an event loop. Needed if `max` is above `min`. Default: `max_connections`.',
+  ),
+  command: line
+    .min(1)
+    .optional()
+    .describe(
+      'A command line for `sh` that makes somebody else run `$SCALE_REPLICAS` servers in all. `$SCALE_POOL` is the name of the pool. Not needed if `from` names Swarm, Nomad or Kubernetes.',
+    ),
+  timeout: duration
+    .refine(ms => ms >= 1_000 && ms <= 3_600_000, 'takes 1s to 1h')
+    .prefault('2m')
+    .describe('The command is killed after this time. It need not wait until the servers are ready.'),
+}).transform((given, context) => {
+  checkReplicaLimits(given, context)
+  return { ...given, down_after: given.down_after ?? DOWN_AFTER_MS }
+})
+
+export type PoolScale = z.output<typeof poolScale>

@@ -4,7 +4,7 @@ import type { ProviderSettings } from '../config/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import type { MemberStates, NamedServer, Source, WantedServer } from '../pool/index.ts'
-import type { Workload } from './registry.ts'
+import type { Workload } from './workload.ts'
 
 /**
  * Tells a balancer which servers exist. It does not decide which of them get traffic.

@@ -6,7 +6,7 @@ import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '
 import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
 import type { Provider, RingState } from './provider.ts'
 import type { ProviderSettings } from '../config/index.ts'
-import type { Workload } from '../placement/index.ts'
+import type { Workload } from './workload.ts'
 
 /** The servers of all providers, and the facts that tell why others are missing. */
 export interface AllServers {

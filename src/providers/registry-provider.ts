@@ -15,7 +15,8 @@ import { HostAddresses } from './drivers/host-addresses.ts'
 import { ENTRIES_MAX, hostNamesIn, toServers } from './entries.ts'
 import { Losses } from './losses.ts'
 import type { Listing, PoolContext, Provider } from './provider.ts'
-import type { Entries, Registry, Workload } from './registry.ts'
+import type { Entries, Registry } from './registry.ts'
+import type { Workload } from './workload.ts'
 
 /** Lists come at most this often. So a registry that answers at once keeps no processor busy. */
 const PAUSE_MS = 100

@@ -1,7 +1,5 @@
 /** The part that differs between registries and engines. `registry-provider.ts` makes a provider of it. */
-import type { Workload } from '../placement/index.ts'
-
-export type { Workload, WorkloadState } from '../placement/index.ts'
+import type { Workload } from './workload.ts'
 
 /** Follows the servers of one pool in a registry. */
 export interface Registry {

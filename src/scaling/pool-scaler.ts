@@ -1,6 +1,6 @@
-import { sumOf } from '../base/index.ts'
+import { DOWN_AFTER_MS, sumOf } from '../base/index.ts'
 import type { Warning } from '../messages/index.ts'
-import { DOWN_AFTER_MS, type Share } from '../placement/index.ts'
+import type { Share } from '../placement/index.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
 import type { Counts, Usage, UsageRequest } from './calls.ts'
 import type { Demand } from './demand.ts'

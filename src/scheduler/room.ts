@@ -1,5 +1,12 @@
-import { backoffMs, type Clock, type Log, messageOf, type Timer } from '../base/index.ts'
-import { HOST_REPLICAS_MAX, type Obstacle } from '../placement/index.ts'
+import {
+  backoffMs,
+  type Clock,
+  HOST_REPLICAS_MAX,
+  type Log,
+  messageOf,
+  type Timer,
+} from '../base/index.ts'
+import type { Obstacle } from '../placement/index.ts'
 import { hasFixedPort, type ServiceSpec, type Supervisor } from '../supervisor/index.ts'
 
 /** Measures the memory of this host. */

@@ -1,14 +1,7 @@
-import { type Clock, type Log, sumOf } from '../base/index.ts'
+import { type Clock, HOST_REPLICAS_MAX, type Log, sumOf } from '../base/index.ts'
 import type { NodeTags, PeerQueries } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
-import {
-  type BalancerView,
-  HOST_REPLICAS_MAX,
-  type OwnService,
-  type Peer,
-  type Replica,
-  type Share,
-} from '../placement/index.ts'
+import type { BalancerView, OwnService, Peer, Replica, Share } from '../placement/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   replicaNumber,

@@ -3,13 +3,13 @@
  * the agent is killed, the services keep running. The next agent adopts them and also reads
  * the output that they have written meanwhile.
  *
- * `steps.ts` decides which service starts or stops next. `service-core.ts` is the state
- * machine of one service. `runtime.ts` is the interface to processes and containers.
+ * The files beside this one decide, and `drivers/` carries out. `wanted-services.ts` says what should
+ * run, and `steps.ts` which service starts or stops next. `service-core.ts` is the state machine of one
+ * service. `runtime.ts` is the interface to processes and containers.
  */
 export type { LogPage, LogQuery } from '../logs/index.ts'
 export { checkReadiness } from './drivers/readiness.ts'
 export type { ReleaseRun } from './drivers/release-run.ts'
-export type { Drainer, ServiceStatus } from './drivers/service.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
 export { patientStopOf, type Urgency } from './patience.ts'
 export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
@@ -28,3 +28,4 @@ export {
   type ServiceEndpoint,
   type ServiceSpec,
 } from './spec.ts'
+export type { Drainer, ServiceStatus } from './status.ts'

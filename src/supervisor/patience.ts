@@ -1,4 +1,5 @@
 /** How long a surplus replica, or an instance near its `mem_limit`, may take to stop. */
+import { isBroken, type ReplaceCause } from './replacement.ts'
 import type { ServiceSpec } from './spec.ts'
 
 /**
@@ -20,5 +21,53 @@ export function patientStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean): 
     ...stop,
     drain: Math.max(stop.drain, DRAIN_MS_MAX[isUnasked ? 'unasked' : 'patient']),
     timeout: isUnasked && pool === undefined ? Math.max(stop.timeout, JOB_MS_MAX) : stop.timeout,
+  }
+}
+
+/** Decides how much time the next stop of one instance gets. */
+export class StopTimes {
+  #patience: AbortController | undefined
+  #isUnasked = false
+  /** True for a replica that stops because it hangs, or keeps failing. */
+  #hasFailed = false
+
+  /** Set if the stop is not urgent. `hurry` aborts it. */
+  get patience(): AbortSignal | undefined {
+    return this.#patience?.signal
+  }
+
+  get isUnasked(): boolean {
+    return this.#isUnasked
+  }
+
+  /** @param mayWait false if the instance already has another reason to stop */
+  markSurplus(urgency: Urgency, mayWait: boolean): void {
+    this.#hasFailed ||= urgency === 'failed'
+    if (!mayWait || (urgency !== 'patient' && urgency !== 'unasked')) return
+    this.#patience = new AbortController()
+    this.#isUnasked = urgency === 'unasked'
+  }
+
+  /** Lets the next stop wait for open requests, until `hurry`. */
+  allowLongDrain(): void {
+    this.#patience = new AbortController()
+  }
+
+  /** Limits the drain to `stop.drain`. @returns true if the stop may have had a longer timeout than `stop.timeout` */
+  hurry(): boolean {
+    this.#patience?.abort()
+    const wasUnasked = this.#isUnasked
+    this.#isUnasked = false
+    return wasUnasked
+  }
+
+  /** Returns the options for `ServiceCore.stop`. */
+  optionsFor(
+    spec: ServiceSpec,
+    cause: ReplaceCause | undefined,
+  ): { settings: ServiceSpec['stop']; mayHang: boolean } {
+    if (isBroken(cause)) return { settings: { ...spec.stop, drain: cause.drainMs }, mayHang: true }
+    const settings = this.#patience ? patientStopOf(spec, this.#isUnasked) : spec.stop
+    return { settings, mayHang: this.#hasFailed }
   }
 }

@@ -1,5 +1,4 @@
-/** Why and how often Muster replaces an instance that runs, but is not well. */
-import { backoffMs } from '../base/index.ts'
+/** Why Muster replaces an instance that runs, but is not well. */
 
 export interface MemoryUse {
   readonly bytes: number
@@ -14,11 +13,7 @@ export type ReplaceCause =
   | { readonly code: 'hung' | 'failing'; readonly drainMs: number }
 
 /** Replacements for memory that follow each other within this time need an operator. */
-export const QUICK_MS = 600_000
-
-const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
-/** If no replacement follows for this time after the end of a pause, the next pause is the shortest again. */
-const FORGET_MS = 1_800_000
+const QUICK_MS = 600_000
 
 /** True if the instance is of no use to its pool. Then it waits for no turn. */
 export function isBroken(
@@ -27,18 +22,20 @@ export function isBroken(
   return cause !== undefined && cause.code !== 'memory-limit'
 }
 
-/** Doubles the pause between two replacements of a replica, because a new instance does not repair every fault. */
-export class ReplaceBackoff {
-  readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
+/**
+ * Returns the age of an instance that has replaced one near its `mem_limit`, if that is short.
+ * @param replaced why the previous instance was replaced
+ */
+export function lastedMsOf(replaced: ReplaceCause | undefined, ageMs: number): number | undefined {
+  return replaced?.code === 'memory-limit' && ageMs < QUICK_MS ? ageMs : undefined
+}
 
-  /** Begins the next pause of a replica. @returns false if its last pause has not ended */
-  take(name: string, nowMs: number): boolean {
-    for (const [other, { untilMs }] of this.#pauses)
-      if (nowMs >= untilMs + FORGET_MS) this.#pauses.delete(other)
-    const last = this.#pauses.get(name)
-    if (last !== undefined && nowMs < last.untilMs) return false
-    const earlier = last?.count ?? 0
-    this.#pauses.set(name, { count: earlier + 1, untilMs: nowMs + backoffMs(PAUSE, earlier) })
-    return true
-  }
+/** Returns the memory of the previous instance, if instances reach their `mem_limit` again and again. */
+export function repeatedUseOf(
+  replaced: ReplaceCause | undefined,
+  ageMs: number,
+): MemoryUse | undefined {
+  if (replaced?.code !== 'memory-limit' || ageMs >= QUICK_MS) return undefined
+  const { bytes, limitBytes, lastedMs } = replaced
+  return lastedMs === undefined ? undefined : { bytes, limitBytes, lastedMs }
 }

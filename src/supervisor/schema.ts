@@ -1,5 +1,6 @@
 import { isIP } from 'node:net'
 import * as z from 'zod'
+import { HOST_REPLICAS_MAX } from '../base/index.ts'
 import {
   conflict,
   count,
@@ -13,10 +14,9 @@ import {
   settings,
   text,
 } from '../base/schema.ts'
-import { HOST_REPLICAS_MAX } from '../placement/index.ts'
-import { type ServiceScale, serviceScale } from '../placement/schema.ts'
 import { bytes, containerKeys, pairs } from './container-schema.ts'
 import { mayEnd } from './ends.ts'
+import { type ServiceScale, serviceScale } from './scale-schema.ts'
 import { isWritable } from './volumes.ts'
 import { hasClosedQuotes } from './words.ts'
 

@@ -1,8 +1,7 @@
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import { isLoopback, type ProbeTarget } from '../base/index.ts'
+import { HOST_REPLICAS_MAX, isLoopback, type ProbeTarget } from '../base/index.ts'
 import type { ServiceSettings } from './schema.ts'
-import { HOST_REPLICAS_MAX } from '../placement/index.ts'
 import { isWritable } from './volumes.ts'
 
 /**

@@ -15,10 +15,10 @@ const mayImport: Record<string, readonly string[]> = {
   logs: ['outbound', 'base'],
   docker: ['base'],
   placement: ['base'],
-  supervisor: ['placement', 'docker', 'logs', 'base'],
+  supervisor: ['docker', 'logs', 'base'],
   pool: ['codec', 'base'],
   vip: ['supervisor', 'base'],
-  haproxy: ['vip', 'pool', 'placement', 'base'],
+  haproxy: ['vip', 'pool', 'base'],
   acme: ['base'],
   journal: ['base'],
   import: ['haproxy', 'supervisor', 'base'],
@@ -70,7 +70,6 @@ const mayImport: Record<string, readonly string[]> = {
   ],
   drain: [
     'vip',
-    'placement',
     'cluster',
     'messages',
     'api',
@@ -83,6 +82,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   scaling: [
+    'providers',
     'metrics',
     'cluster',
     'config',

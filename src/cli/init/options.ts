@@ -1,5 +1,5 @@
+import { REPLICAS_MAX } from '../../base/index.ts'
 import type { LeftOutSetting, SharedSettings } from '../../config/index.ts'
-import { REPLICAS_MAX } from '../../placement/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 
 /** The port of gossip, unless another program has it. */

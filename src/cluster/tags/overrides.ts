@@ -1,5 +1,5 @@
 /** The tag with the numbers that operators have set with `muster scale`. */
-import { REPLICAS_MAX } from '../../placement/index.ts'
+import { REPLICAS_MAX } from '../../base/index.ts'
 import { isPoolName } from '../../pool/index.ts'
 import { OVERRIDES_TAG, type Tags } from './tags.ts'
 

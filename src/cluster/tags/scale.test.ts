@@ -1,12 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import {
-  emptyShare,
-  HOST_REPLICAS_MAX,
-  OBSTACLES,
-  REPLICAS_MAX,
-  type Share,
-} from '../../placement/index.ts'
+import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/index.ts'
+import { emptyShare, OBSTACLES, type Share } from '../../placement/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { concurrenciesIn, sharesIn, shareTags } from './scale.ts'
 import { poolTag } from './tags.ts'

@@ -1,13 +1,7 @@
 /** The tags by which hosts share the replicas of a service, and balancers say how many they want. */
 import { createHash } from 'node:crypto'
-import {
-  type BalancerView,
-  HOST_REPLICAS_MAX,
-  OBSTACLES,
-  type Peer,
-  REPLICAS_MAX,
-  type Share,
-} from '../../placement/index.ts'
+import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/index.ts'
+import { type BalancerView, OBSTACLES, type Peer, type Share } from '../../placement/index.ts'
 import { type DrainRecord, isPoolName } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import {

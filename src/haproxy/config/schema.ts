@@ -19,8 +19,7 @@ import {
   orNull,
   unquotedPath,
 } from '../../base/schema.ts'
-import { poolScale } from '../../placement/schema.ts'
-import { enginesIn, from } from '../../pool/schema.ts'
+import { enginesIn, from, poolScale } from '../../pool/schema.ts'
 import { failover, sharedAddresses } from '../../vip/schema.ts'
 import { SECTIONS } from './sections.ts'
 

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Clock } from '../../base/index.ts'
 import { joinNames } from '../../messages/index.ts'
-import type { Workload, WorkloadState } from '../registry.ts'
+import type { Workload, WorkloadState } from '../workload.ts'
 import type { KubernetesApi } from './api.ts'
 import { Service } from './slices.ts'
 

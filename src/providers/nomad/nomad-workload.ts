@@ -3,7 +3,7 @@ import type { Clock } from '../../base/index.ts'
 import { joinNames, quoteLine } from '../../messages/index.ts'
 import { StatusError } from '../../outbound/index.ts'
 import { hasTags } from '../instances.ts'
-import type { Workload, WorkloadState } from '../registry.ts'
+import type { Workload, WorkloadState } from '../workload.ts'
 import { jobPath, type NomadApi } from './nomad-api.ts'
 
 /** A search for the job reads at most so many, and is repeated at most so often. */

@@ -1,6 +1,6 @@
 /** Reads and sets the replicas of a service. */
 import { StatusError } from '../../outbound/index.ts'
-import type { Workload, WorkloadState } from '../registry.ts'
+import type { Workload, WorkloadState } from '../workload.ts'
 import type { Service } from './answers.ts'
 import type { Manager } from './manager.ts'
 

@@ -1,7 +1,7 @@
 /** The decisions about an engine. test/slow has the real engines. */
 import { expect, test } from 'vitest'
 import { systemClock } from '../../base/index.ts'
-import type { WorkloadState } from '../../placement/index.ts'
+import type { WorkloadState } from '../../providers/index.ts'
 import { EngineOrchestrator } from './engine.ts'
 
 const { signal } = new AbortController()

@@ -1,6 +1,6 @@
 import { type Clock, messageOf } from '../../base/index.ts'
 import type { Warning } from '../../messages/index.ts'
-import type { Workload, WorkloadState } from '../../placement/index.ts'
+import type { Workload, WorkloadState } from '../../providers/index.ts'
 import type { Orchestrator } from './orchestrator.ts'
 
 const LOOK_MS = 2_000

@@ -5,6 +5,7 @@ import {
   formatAge,
   type Log,
   messageOf,
+  REPLICAS_MAX,
   type Scope,
   StateFile,
   TickTimer,
@@ -19,8 +20,8 @@ import {
 import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Warning } from '../../messages/index.ts'
-import { REPLICAS_MAX, type Workload } from '../../placement/index.ts'
-import type { PoolScale } from '../../placement/schema.ts'
+import type { PoolScale } from '../../pool/schema.ts'
+import type { Workload } from '../../providers/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'

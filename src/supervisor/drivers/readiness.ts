@@ -1,5 +1,7 @@
-import { probe, type ProbeTarget } from '../../base/index.ts'
+import { type Clock, poll, portHolder, probe, type ProbeTarget } from '../../base/index.ts'
+import { LaunchError } from '../errors.ts'
 import type { CheckLimit, ReadyAdvice } from '../reason.ts'
+import type { ServiceSpec } from '../spec.ts'
 
 type ProbeResult = Awaited<ReturnType<typeof probe>>
 
@@ -20,6 +22,8 @@ const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   421: 'ready-other-host',
 }
 const LOCATION_LENGTH_MAX = 200
+/** Killed children of the last run may still have the port. */
+const PORT_WAIT = { pauseMs: 50, timeoutMs: 1_000 }
 
 /**
  * Checks once whether a service is ready. A redirect to HTTPS comes from a middleware, also if every page
@@ -44,6 +48,22 @@ export async function checkReadiness(
   if (location === undefined) return result
   const limit = { code: 'ready-redirect', location: location.slice(0, LOCATION_LENGTH_MAX) } as const
   return { ...result, limit }
+}
+
+/**
+ * Waits before a start. If another program has the port, its answers would pass the readiness check.
+ * @throws LaunchError
+ */
+export async function untilPortIsFree({ ip, port }: ServiceSpec, clock: Clock): Promise<void> {
+  if (port === undefined) return
+  let holder = portHolder({ ip, port })
+  if (holder === undefined) return
+  const isFree = () => {
+    holder = portHolder({ ip, port })
+    return Promise.resolve(holder === undefined)
+  }
+  if (!(await poll(isFree, { ...PORT_WAIT, firstPauseMs: PORT_WAIT.pauseMs, clock })))
+    throw new LaunchError(`port ${port} is taken by ${holder}. Stop that program, or change the port`)
 }
 
 /** Returns `location` if it is the same page with HTTPS. */

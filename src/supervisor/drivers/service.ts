@@ -3,89 +3,27 @@ import {
   freePort,
   listeningPorts,
   messageOf,
-  portHolder,
   type ProbeTarget,
-  sleep,
   type Timer,
 } from '../../base/index.ts'
+import { adoptedSpecOf } from '../adoption.ts'
 import { isFinal, mayEnd } from '../ends.ts'
 import { LaunchError } from '../errors.ts'
-import { type Failure, linesAround } from '../failure.ts'
+import { linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
-import { patientStopOf, type Urgency } from '../patience.ts'
+import { StopTimes, type Urgency } from '../patience.ts'
 import { MemoryTrend } from '../memory-trend.ts'
-import type { CheckLimit, ReadyAdvice, ServiceReason } from '../reason.ts'
-import { isBroken, type MemoryUse, QUICK_MS, type ReplaceCause } from '../replacement.ts'
+import { ProbeExplainer, readinessTargetOf } from '../probe-rules.ts'
+import type { CheckLimit, ServiceReason } from '../reason.ts'
+import { isBroken, type MemoryUse, repeatedUseOf, type ReplaceCause } from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
-import {
-  endpointOf,
-  type Owner,
-  readinessOf,
-  saysWhenReady,
-  type ServiceEndpoint,
-  type ServiceSpec,
-} from '../spec.ts'
+import { endpointOf, type Owner, saysWhenReady, type ServiceSpec } from '../spec.ts'
+import { logNewState } from '../state-log.ts'
+import type { Drainer, ServiceStatus } from '../status.ts'
 import { type Difference, differenceFrom, type ManagedService } from '../steps.ts'
 import type { EndFile } from './end-file.ts'
-import { checkReadiness } from './readiness.ts'
-
-export interface ServiceStatus {
-  /** Tells apart two instances of one name, which run side by side during a replacement. */
-  readonly key: string
-  readonly name: string
-  readonly owner: Owner
-  readonly state: ServiceState
-  /** Undefined if nothing runs. */
-  readonly instance: Instance | undefined
-  readonly pid: number | undefined
-  /** Time of the last change of `state`, in milliseconds since 1970. */
-  readonly since: number
-  readonly reason: ServiceReason | undefined
-  /** Number of restarts by the restart policy. */
-  readonly restarts: number
-  /** Number of runs in a row that were shorter than `restart.stable`. At least 1. */
-  readonly failures?: number
-  /** True for a replica that stops because the ring no longer needs it. */
-  readonly isSurplus?: boolean
-  /** Set for an instance whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
-  readonly patience?: AbortSignal | undefined
-  /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
-  readonly isUnasked?: boolean
-  /** True if an earlier agent started this instance. */
-  readonly adopted: boolean
-  /** True if this instance has been ready, perhaps under an earlier agent. */
-  readonly wasReady?: boolean
-  /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
-  readonly difference: Difference | undefined
-  /** Set while this instance is replaced because it is not well. */
-  readonly replaceCause?: ReplaceCause | undefined
-  /** Why the previous instance was replaced, if it was not well. */
-  readonly replaced?: ReplaceCause | undefined
-  /** Set if the instance was near its `mem_limit` right after its start and still is, or if instances reach it again and again. */
-  readonly tooLarge?: MemoryUse | undefined
-  /** The specification of the running instance, or of the next one. */
-  readonly spec: ServiceSpec
-  /** Undefined if the service is not announced to balancers. */
-  readonly endpoint: ServiceEndpoint | undefined
-  /** Why the next instance cannot be prepared. */
-  readonly successorProblem: string | undefined
-  /** The last 20 lines of this instance, or of the last one if none runs. */
-  readonly lastLines: readonly string[]
-  /** The last failure, also if the service runs again. */
-  readonly failure: Failure | undefined
-  /** True if the service has a command `release` in the configuration. */
-  readonly hasRelease?: boolean
-  /** Set if the last readiness check has passed, but has seen no page. */
-  readonly checkLimit?: CheckLimit | undefined
-}
-
-/** Takes services out of traffic. Both functions never reject, and end early if `signal` aborts. */
-export interface Drainer {
-  /** Waits until the service's pool has enough servers without it. */
-  waitForTurn(service: ServiceStatus, signal: AbortSignal): Promise<void>
-  drain(service: ServiceStatus, signal: AbortSignal): Promise<void>
-}
+import { checkReadiness, untilPortIsFree } from './readiness.ts'
 
 interface ServiceDeps extends Deps {
   readonly createRuntime: (events: RuntimeEvents) => Runtime
@@ -98,10 +36,6 @@ interface ServiceDeps extends Deps {
 
 /** If `finish` ends with this status, the service is not restarted. The number is S6's. */
 const GIVE_UP_STATUS = 125
-const PORT_WAIT_MS = 1_000
-const PORT_POLL_MS = 50
-/** The pause between two looks at the ports of a process. Each look reads many files in /proc. */
-const PORT_CHECK_MS = 1_000
 
 /** Runs one service: performs the effects of `ServiceCore`, and reports the results to it. */
 export class Service implements ManagedService {
@@ -138,14 +72,9 @@ export class Service implements ManagedService {
   #drainer: Drainer | undefined
   /** Defined while the service waits for its turn to stop. An abort ends the wait. */
   #turn: AbortController | undefined
-  #patience: AbortController | undefined
-  #isUnasked = false
-  /** True for a replica that stops because it hangs, or keeps failing. */
-  #hasFailed = false
+  readonly #stopTimes = new StopTimes()
   #probeAbort = new AbortController()
-  #listening:
-    | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
-    | undefined
+  readonly #explainer = new ProbeExplainer(listeningPorts)
   #checkLimit: CheckLimit | undefined
   #memory: MemoryTrend | undefined
   #tooLarge: MemoryUse | undefined
@@ -198,14 +127,15 @@ export class Service implements ManagedService {
       restarts,
       failures,
       isSurplus,
-      patience: this.#patience?.signal,
-      isUnasked: this.#isUnasked,
+      patience: this.#stopTimes.patience,
+      isUnasked: this.#stopTimes.isUnasked,
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
       difference: this.#difference,
       replaceCause: this.replaceCause,
       replaced: this.replaced,
-      tooLarge: state === 'ready' ? (this.#tooLarge ?? this.#repeatedUse) : undefined,
+      tooLarge:
+        state === 'ready' ? (this.#tooLarge ?? repeatedUseOf(this.replaced, this.ageMs)) : undefined,
       spec,
       endpoint: endpointOf(spec),
       successorProblem: this.successorProblem,
@@ -225,17 +155,9 @@ export class Service implements ManagedService {
     return this.state === 'ended' && this.#core.failure === undefined && this.#difference === undefined
   }
 
-  /** The time since this instance has replaced one that was near its `mem_limit`, if that is short. */
-  get lastedMs(): number | undefined {
-    const ageMs = Math.max(0, this.#deps.clock.wallMs() - this.#since)
-    return this.replaced?.code === 'memory-limit' && ageMs < QUICK_MS ? ageMs : undefined
-  }
-
-  get #repeatedUse(): MemoryUse | undefined {
-    const { replaced } = this
-    if (replaced?.code !== 'memory-limit' || this.lastedMs === undefined) return undefined
-    const { bytes, limitBytes, lastedMs } = replaced
-    return lastedMs === undefined ? undefined : { bytes, limitBytes, lastedMs }
+  /** The time since the last change of `state`. */
+  get ageMs(): number {
+    return Math.max(0, this.#deps.clock.wallMs() - this.#since)
   }
 
   get isWaitingForTurn(): boolean {
@@ -253,12 +175,7 @@ export class Service implements ManagedService {
 
   /** The readiness probe of the running instance. Undefined without one. */
   get readinessTarget(): ProbeTarget | undefined {
-    const target = readinessOf(this.spec)
-    if (target === undefined || this.#instance === undefined) return undefined
-    const { containerIp, ip = target.ip } = this.#instance
-    const isOwnPort = containerIp !== undefined && target.port === this.spec.port
-    const port = (isOwnPort ? this.spec.containerPort : undefined) ?? target.port
-    return { ...target, ip: containerIp ?? ip, port }
+    return this.#instance && readinessTargetOf(this.spec, this.#instance)
   }
 
   /** Makes the supervisor replace the instance, because it is not well. */
@@ -288,25 +205,19 @@ export class Service implements ManagedService {
   /** The ring has enough other replicas, so this one waits for no turn. */
   markSurplus(urgency: Urgency): void {
     const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
-    this.#hasFailed ||= urgency === 'failed'
-    if (mayWait && (urgency === 'patient' || urgency === 'unasked')) {
-      this.#patience = new AbortController()
-      this.#isUnasked = urgency === 'unasked'
-    }
+    this.#stopTimes.markSurplus(urgency, mayWait)
     this.isSurplus = true
     this.#turn?.abort()
   }
 
   /** Lets the next stop wait for open requests, until `hurry`. */
   allowLongDrain(): void {
-    this.#patience = new AbortController()
+    this.#stopTimes.allowLongDrain()
   }
 
   /** Limits a patient drain to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
   hurry(): void {
-    this.#patience?.abort()
-    if (!this.#isUnasked) return
-    this.#isUnasked = false
+    if (!this.#stopTimes.hurry()) return
     this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)
     this.#schedule()
   }
@@ -344,13 +255,10 @@ export class Service implements ManagedService {
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
     const cause = this.replaceCause
-    const usual = this.#patience ? patientStopOf(this.spec, this.#isUnasked) : this.spec.stop
-    const settings = isBroken(cause) ? { ...this.spec.stop, drain: cause.drainMs } : usual
     const options = {
       drain: drainer !== undefined,
       timeoutMs,
-      settings,
-      mayHang: this.#hasFailed || isBroken(cause),
+      ...this.#stopTimes.optionsFor(this.spec, cause),
     }
     this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
@@ -378,8 +286,7 @@ export class Service implements ManagedService {
     this.mustRestart = mustRestart
     const isOutdated = outdatedSpec !== undefined && this.spec.keepWhenChanged !== true
     if (isOutdated) {
-      const { stop, register, replicaOf } = this.#deps.wantedSpec() ?? outdatedSpec
-      this.spec = { ...outdatedSpec, stop, register, ...(register && replicaOf && { replicaOf }) }
+      this.spec = adoptedSpecOf(outdatedSpec, this.#deps.wantedSpec())
       this.#core = new ServiceCore(this.spec, this.#deps.random)
     }
     this.#instance = instance
@@ -450,7 +357,7 @@ export class Service implements ManagedService {
       await this.#finishing
       if (this.state === 'quarantined') return
       if (this.state === 'stopping') throw new LaunchError('it was stopped before it started')
-      await this.#untilPortIsFree()
+      await untilPortIsFree(this.spec, this.#deps.clock)
       // After a crash or a boot, a registry that refuses must not keep the service down.
       const spec = this.hasNewConfig ? this.spec : { ...this.spec, pull_policy: undefined }
       this.#instance = await this.#runtime.start(spec, this.#startAbort.signal)
@@ -458,25 +365,6 @@ export class Service implements ManagedService {
     } catch (failure) {
       if (this.#isReleasing && this.state !== 'stopping') return // the next agent starts it
       this.#apply(this.#core.spawnFailed(messageOf(failure), this.#nowMs(), this.#output.lines))
-    }
-  }
-
-  /**
-   * If another program has the port, its answers would pass the readiness check.
-   * @throws LaunchError
-   */
-  async #untilPortIsFree(): Promise<void> {
-    const { ip, port } = this.spec
-    if (port === undefined) return
-    const untilMs = this.#nowMs() + PORT_WAIT_MS // killed children of the last run may still have it
-    for (;;) {
-      const holder = portHolder({ ip, port })
-      if (holder === undefined) return
-      if (this.#nowMs() >= untilMs)
-        throw new LaunchError(
-          `port ${port} is taken by ${holder}. Stop that program, or change the port`,
-        )
-      await sleep(this.#deps.clock, PORT_POLL_MS)
     }
   }
 
@@ -518,38 +406,12 @@ export class Service implements ManagedService {
     const instance = this.#instance
     if (target === undefined || instance === undefined) return
     const { signal } = this.#probeAbort
-    const { clock } = this.#deps
-    const result = await checkReadiness(target, { timeoutMs, clock, signal })
+    const result = await checkReadiness(target, { timeoutMs, clock: this.#deps.clock, signal })
     if (instance !== this.#instance) return
-    const { failure, advice, limit } = result
+    const { limit } = result
     this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
-    const isAnswer = target.kind === 'http' && (failure === 'status' || advice !== undefined)
-    const problem = isAnswer ? `GET ${target.path} ${result.problem}` : result.problem
-    const elsewhere =
-      failure === 'refused' ? this.#listensElsewhere(instance, target.ip, target.port) : undefined
-    this.#apply(
-      this.#core.probed(elsewhere?.problem ?? problem, this.#nowMs(), elsewhere?.advice ?? advice),
-    )
-  }
-
-  /** Returns a problem if the process listens, but not where the readiness probe was refused. */
-  #listensElsewhere(
-    { pid }: Instance,
-    ip: string,
-    port: number,
-  ): { problem: string; advice: ReadyAdvice } | undefined {
-    const before = this.#listening?.pid === pid ? this.#listening : undefined
-    const isFresh = before !== undefined && this.#nowMs() < before.atMs + PORT_CHECK_MS
-    this.#listening = isFresh ? before : { pid, ports: listeningPorts(pid) ?? [], atMs: this.#nowMs() }
-    const { ports } = this.#listening
-    if (ports.length === 0) return undefined
-    if (!ports.includes(port)) {
-      const problem = `its process listens on port ${ports.join(', ')}, not on port ${port}`
-      return { problem, advice: { code: 'ready-other-port' } }
-    }
-    if (before?.ports.includes(port) !== true) return undefined // it may have opened after the probe
-    const problem = `its process listens on port ${port}, but not at ${ip}`
-    return { problem, advice: { code: 'ready-other-address' } }
+    const { problem, advice } = this.#explainer.explain(result, target, instance.pid, this.#nowMs())
+    this.#apply(this.#core.probed(problem, this.#nowMs(), advice))
   }
 
   async #runDrain(): Promise<void> {
@@ -602,30 +464,12 @@ export class Service implements ManagedService {
   }
 
   #onNewState(state: ServiceState): void {
-    const { log, clock } = this.#deps
-    const { reason, restarts, failures } = this.#core
-    this.#since = clock.wallMs()
+    this.#since = this.#deps.clock.wallMs()
     this.#lastState = state
-    if (state === 'backoff') {
-      const restartAtMs = this.#core.nextTickMs() as number
-      const againInMs = Math.round(Math.max(0, restartAtMs - this.#nowMs()))
-      log.warn({ reason, failures, againInMs }, 'a service failed; restarting it')
-    }
-    if (state === 'quarantined')
-      log.error(
-        { reason, failures },
-        `a service failed and is no longer restarted; when you have repaired it, run muster restart ${this.spec.name}`,
-      )
-    if (state === 'ended')
-      log[this.#core.failure === undefined ? 'info' : 'error'](
-        { reason },
-        `a service has ended, and is not started again by itself; to start it, run muster restart ${this.spec.name}`,
-      )
-    if (state !== 'ready') return
-    const pid = this.#instance?.pid
-    if (restarts > 0) log.info({ pid, restarts }, 'a service is ready again')
-    if (this.hasNewConfig) log.info({ pid }, 'a service is ready with its new configuration')
-    this.hasNewConfig = false
+    const { spec, hasNewConfig } = this
+    const facts = { name: spec.name, pid: this.#instance?.pid, hasNewConfig, nowMs: this.#nowMs() }
+    logNewState(this.#core, facts, this.#deps.log)
+    if (state === 'ready') this.hasNewConfig = false
   }
 
   #nowMs(): number {

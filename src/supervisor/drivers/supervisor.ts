@@ -1,5 +1,4 @@
 import { setMaxListeners } from 'node:events'
-import { accessSync, constants, existsSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import {
   type Deps,
@@ -11,26 +10,25 @@ import {
   waitForLock,
   probe,
 } from '../../base/index.ts'
-import { DockerClient, pullImage } from '../../docker/index.ts'
-import { AlreadySupervisedError, StateDirError } from '../errors.ts'
+import { pullImage } from '../../docker/index.ts'
+import { missingInstances, recordedKeysOf } from '../adoption.ts'
+import { AlreadySupervisedError } from '../errors.ts'
 import type { Urgency } from '../patience.ts'
-import { isBroken, ReplaceBackoff, type ReplaceCause } from '../replacement.ts'
-import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
+import { hasNewConfigAfter, mayDrainLong, mayReplace, ReplaceBackoff } from '../replace-policy.ts'
+import { lastedMsOf, type ReplaceCause } from '../replacement.ts'
+import type { RuntimeDeps } from '../runtime.ts'
 import {
   type Owner,
   placeholderSpec,
   RELEASE_SUFFIX,
   releaseSpecOf,
-  replicaName,
   replicaNumber,
-  replicaSpec,
   type ServiceSpec,
-  startsFirst,
 } from '../spec.ts'
-import { type Difference, differenceFrom, nextSteps, type Step } from '../steps.ts'
-import { ContainerRuntime } from './container/container-runtime.ts'
+import type { Drainer, ServiceStatus } from '../status.ts'
+import { type Difference, nextSteps, type Step } from '../steps.ts'
+import { WantedServices } from '../wanted-services.ts'
 import { EndFile } from './end-file.ts'
-import type { ServicePaths } from './process/launch.ts'
 import {
   deleteOldLogs,
   logNames,
@@ -39,20 +37,10 @@ import {
   readLogs,
   serviceOf,
 } from '../../logs/index.ts'
-import { pathsOf, ProcessRuntime, recordedOwners } from './process/process-runtime.ts'
-import { isContainerRunning } from './process/record.ts'
+import { recordedOwners } from './process/process-runtime.ts'
 import { ReleaseRun } from './release-run.ts'
-import { type Drainer, Service, type ServiceStatus } from './service.ts'
-import { HOST_REPLICAS_MAX } from '../../placement/index.ts'
-
-export interface SupervisorConfig {
-  /** Directory for records, locks and logs. The next agent must use the same directory. */
-  readonly stateDir: string
-  /** Directory for the services' FIFOs. */
-  readonly runDir: string
-  /** The socket of the container engine. Default `/var/run/docker.sock`. */
-  readonly dockerSocket?: string
-}
+import { makeDirectories, Runtimes, type SupervisorConfig } from './runtimes.ts'
+import { Service } from './service.ts'
 
 type SupervisorDeps = Deps & Pick<RuntimeDeps, 'keptLines'>
 
@@ -108,15 +96,8 @@ export class Supervisor implements AsyncDisposable {
   readonly #config: SupervisorConfig
   readonly #deps: SupervisorDeps
   readonly #lock: FileLock
-  /** The lists of `setServices`. */
-  readonly #configured = new Map<Owner, readonly ServiceSpec[]>()
-  /** The same lists with replicas in place of their templates. */
-  readonly #wanted = new Map<Owner, readonly ServiceSpec[]>()
-  /** The names of the wanted replicas of all services with `scale`. */
-  readonly #replicas = new Set<string>()
-  /** Replicas of an earlier agent. They are adopted if they run, but not started. */
-  readonly #recordedReplicas = new Set<string>()
-  #keepsRemoved = false
+  readonly #runtimes: Runtimes
+  readonly #wanted = new WantedServices()
   /** Owners whose services must not start before the next call of `setServices`. */
   readonly #stoppedOwners = new Set<Owner>()
   /** By `Service.key`. */
@@ -134,7 +115,6 @@ export class Supervisor implements AsyncDisposable {
   #closing: Promise<void> | undefined
   #isClosed = false
   #cleanup: Timer | undefined
-  readonly #engine: DockerClient
   /** Outdated services whose next instance has no image. The next try follows soon. */
   readonly #withoutImage = new Set<Service>()
   readonly #replaceBackoff = new ReplaceBackoff()
@@ -146,7 +126,7 @@ export class Supervisor implements AsyncDisposable {
     this.#deps = deps
     this.#lock = lock
     setMaxListeners(0, this.#ended.signal) // each pull of an image listens to it
-    this.#engine = new DockerClient(config.dockerSocket ?? '/var/run/docker.sock')
+    this.#runtimes = new Runtimes(config)
     this.#changes = new Listeners('services', deps.log)
     this.#configurations = new Listeners('configurations', deps.log)
     this.#output = new Listeners('output', deps.log)
@@ -159,7 +139,7 @@ export class Supervisor implements AsyncDisposable {
 
   /** Returns the last list of `setServices`. It has the template of a service with `scale`, not the replicas. */
   wanted(owner: Owner): readonly ServiceSpec[] {
-    return this.#configured.get(owner) ?? []
+    return this.#wanted.configured(owner)
   }
 
   /** @returns a function that removes the listener */
@@ -198,36 +178,28 @@ export class Supervisor implements AsyncDisposable {
   async setServices(owner: Owner, configured: readonly ServiceSpec[]): Promise<void> {
     this.assertPathsValid(configured)
     if (this.#closing !== undefined) return
-    const isFirstCall = !this.#wanted.has(owner)
-    // The first call also adopts the unwanted services of an earlier agent, to stop them.
-    const keys = isFirstCall ? this.#recordedKeysOf(owner, configured) : []
-    if (owner === 'configuration')
-      this.#findReplicas(configured, keys.filter(key => !key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
-    this.#configured.set(owner, configured)
-    const services = this.#updateWanted(owner)
+    const isFirstCall = !this.#wanted.owners().includes(owner)
+    const keys = isFirstCall
+      ? recordedKeysOf(owner, configured, recordedOwners(this.#config.stateDir))
+      : []
+    const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))
+    const running = this.#ownedBy(owner).flatMap(({ isSurplus, spec }) => (isSurplus ? [] : spec.name))
+    this.#wanted.set(owner, configured, running, recorded.map(serviceOf))
+    const wanted = this.#wanted.of(owner)
     // New stop settings, limits and registries also apply to running services.
-    for (const { name, stop, scale, register } of services)
+    for (const { name, stop, scale, register } of wanted)
       for (const service of this.#named(name)) service.spec = { ...service.spec, stop, scale, register }
     this.#stoppedOwners.delete(owner)
     this.#configurations.notify()
-    const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))
     for (const name of keys.filter(key => key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
       this.#addRelease(configured.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')
-    const unwanted = recorded.map(serviceOf).filter(name => !services.some(spec => spec.name === name))
-    const missing = [...services, ...unwanted.map(placeholderSpec)].filter(
-      ({ name }) => this.#named(name).length === 0,
-    )
-    const added = missing.flatMap(spec => {
-      const own = recorded.filter(key => serviceOf(key) === spec.name)
-      return (own.length > 0 ? own : [spec.name]).map(key => [key, spec] as const)
-    })
-    await this.#add(new Map(added), owner, !isFirstCall)
+    const missing = missingInstances(wanted, recorded, name => this.#named(name).length > 0)
+    await this.#add(missing, owner, !isFirstCall)
   }
 
   /** Returns the instances of a configured service: `web`, `web-2` … A replica has two while it is replaced. */
   replicasOf(service: string): ServiceStatus[] {
-    const all = [...this.#services.values()].filter(({ owner }) => owner === 'configuration')
-    return all
+    return this.#ownedBy('configuration')
       .filter(({ spec }) => replicaNumber(service, spec.name) !== undefined)
       .map(({ status }) => status)
   }
@@ -237,29 +209,19 @@ export class Supervisor implements AsyncDisposable {
    * @returns its name. Undefined if there is no such service, or the services have been stopped
    */
   addReplica(service: string): string | undefined {
-    const template = this.wanted('configuration').find(
-      ({ name, scale }) => name === service && scale !== undefined,
-    )
-    const isEnding = this.#closing !== undefined || this.#stoppedOwners.has('configuration')
-    if (template === undefined || isEnding) return undefined
-    const names = Array.from({ length: HOST_REPLICAS_MAX }, (_, index) =>
-      replicaName(service, index + 1),
-    )
-    const name = names.find(free => !this.#replicas.has(free) && this.#named(free).length === 0)
-    if (name === undefined) return undefined
-    this.#replicas.add(name)
-    this.#updateWanted('configuration')
-    this.#add(new Map([[name, replicaSpec(template, name)]]), 'configuration', false).catch(
-      (failure: unknown) =>
-        this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a replica'),
+    if (this.#isEnding('configuration')) return undefined
+    const spec = this.#wanted.addReplica(service, name => this.#named(name).length > 0)
+    if (spec === undefined) return undefined
+    const { name } = spec
+    this.#add(new Map([[name, spec]]), 'configuration', false).catch((failure: unknown) =>
+      this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a replica'),
     )
     return name
   }
 
   /** Drains and stops a replica, without a wait for other services of this host. */
   removeReplica(name: string, urgency: Urgency = 'urgent'): void {
-    this.#replicas.delete(name)
-    this.#updateWanted('configuration')
+    this.#wanted.removeReplica(name)
     for (const service of this.#named(name)) service.markSurplus(urgency)
     this.#schedule()
   }
@@ -273,7 +235,7 @@ export class Supervisor implements AsyncDisposable {
   /** Hurries the oldest surplus replicas, until this host has at most `max` replicas that may stay long. */
   hurryAbove(service: string, max: number): void {
     const isOwn = (name: string) => replicaNumber(service, name) !== undefined
-    const room = Math.max(0, max - [...this.#replicas].filter(isOwn).length)
+    const room = Math.max(0, max - this.#wanted.replicaNames(service).length)
     const lingering = [...this.#services.values()]
       .filter(
         ({ spec, isSurplus, status }) =>
@@ -288,33 +250,24 @@ export class Supervisor implements AsyncDisposable {
    * call. Their successors may start on other hosts, which the supervisor does not see.
    */
   allowRemoving(): void {
-    if (this.#keepsRemoved) this.#schedule()
-    this.#keepsRemoved = false
+    if (this.#wanted.keepsRemoved) this.#schedule()
+    this.#wanted.keepsRemoved = false
   }
 
   /** Gets a service's image, unless the engine has it. @throws EngineError, EngineUnreachableError */
   async pullImageOf({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
-    if (image !== undefined) await pullImage(this.#engine, image, isAlwaysPulled, this.#ended.signal)
+    if (image !== undefined)
+      await pullImage(this.#runtimes.engine, image, isAlwaysPulled, this.#ended.signal)
   }
 
   /** @throws StateDirError if the name of a service makes a path too long */
   assertPathsValid(services: readonly ServiceSpec[]): void {
-    for (const { name, release, scale } of services) {
-      this.#pathsOf(release === undefined ? name : `${name}${RELEASE_SUFFIX}`)
-      if (scale !== undefined) this.#pathsOf(`${replicaName(name, HOST_REPLICAS_MAX)}.2`)
-    }
+    this.#runtimes.assertPathsValid(services)
   }
 
   /** Returns the services that `setServices` would change. */
   preview(owner: Owner, next: readonly ServiceSpec[]): { name: string; change: 'new' | Difference }[] {
-    const current = this.wanted(owner)
-    const added = next.filter(({ name }) => !current.some(spec => spec.name === name))
-    const changed = current.flatMap(spec => {
-      const wanted = next.find(({ name }) => name === spec.name)
-      const change = differenceFrom(wanted, { spec, mustRestart: false })
-      return change === undefined ? [] : [{ name: spec.name, change }]
-    })
-    return [...added.map(({ name }) => ({ name, change: 'new' as const })), ...changed]
+    return this.#wanted.preview(owner, next)
   }
 
   /**
@@ -336,18 +289,15 @@ export class Supervisor implements AsyncDisposable {
 
   /**
    * Replaces a ready instance that is not well, in the same steps as `restart`. The successor is what a
-   * crash would start. A hung or failing instance waits for no turn, but its replica has a backoff.
-   * Replicas near their `mem_limit` take turns, and have no backoff, because a leak does not wait.
+   * crash would start. `mayReplace` decides whether that happens now.
    * @returns false if nothing is done now. The caller may ask again
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
     const service = this.#withInstance(instanceId)
-    if (service === undefined || !this.#canReplace(service)) return false
+    if (service === undefined || this.#isEnding(service.owner)) return false
+    const all = [...this.#services.values()]
+    if (!mayReplace(service, cause, all, this.#replaceBackoff, this.#deps.clock.nowMs())) return false
     const { name, pid } = service.status
-    const isAllowed = isBroken(cause)
-      ? this.#replaceBackoff.take(name, this.#deps.clock.nowMs())
-      : !this.#isReplacingReplicaOf(service.spec)
-    if (!isAllowed) return false
     const reason = { code: 'being-replaced', cause }
     this.#deps.log.warn({ service: name, pid, reason }, 'a service is not well')
     service.replace(cause)
@@ -368,7 +318,7 @@ export class Supervisor implements AsyncDisposable {
    */
   deferChange(name: string): void {
     for (const service of this.#named(name))
-      service.deferredSpec = this.#wanted.get(service.owner)?.find(spec => spec.name === name)
+      service.deferredSpec = this.#wanted.find(service.owner, name)
   }
 
   /** Takes a sample of an instance's memory, and replaces the instance if it is near its `mem_limit`. */
@@ -376,7 +326,12 @@ export class Supervisor implements AsyncDisposable {
     const service = this.#withInstance(instanceId)
     const limitBytes = service?.spec.mem_limit
     if (limitBytes !== undefined && service?.addMemorySample({ bytes, limitBytes }) === true)
-      this.replace(instanceId, { code: 'memory-limit', bytes, limitBytes, lastedMs: service.lastedMs })
+      this.replace(instanceId, {
+        code: 'memory-limit',
+        bytes,
+        limitBytes,
+        lastedMs: lastedMsOf(service.replaced, service.ageMs),
+      })
   }
 
   /**
@@ -385,8 +340,8 @@ export class Supervisor implements AsyncDisposable {
    * @throws StateDirError
    */
   runRelease(spec: ServiceSpec): ReleaseRun | undefined {
-    const isEnding = this.#closing !== undefined || this.#stoppedOwners.has('configuration')
-    return isEnding || this.#releases.has(spec.name) ? undefined : this.#addRelease(spec, 'start')
+    if (this.#isEnding('configuration') || this.#releases.has(spec.name)) return undefined
+    return this.#addRelease(spec, 'start')
   }
 
   /**
@@ -412,7 +367,7 @@ export class Supervisor implements AsyncDisposable {
    */
   async stopServices(options: StopOptions = {}): Promise<void> {
     const { owner, drainer, turnMs = 0, keepAdopted = false, timeoutMs } = options
-    const owners = owner === undefined ? [...this.#wanted.keys()] : [owner]
+    const owners = owner === undefined ? this.#wanted.owners() : [owner]
     for (const stopped of owners) this.#stoppedOwners.add(stopped)
     const owned = [...this.#services.values()].filter(service => owners.includes(service.owner))
     for (const service of owned) service.hurry()
@@ -479,68 +434,18 @@ export class Supervisor implements AsyncDisposable {
     return [...this.#services.values()].find(({ status }) => status.instance?.id === id)
   }
 
-  #canReplace({ owner, state, spec, status, replaceCause }: Service): boolean {
-    const isLeaving =
-      status.difference === 'gone' || status.isSurplus === true || isBroken(replaceCause)
-    const isEnding = this.#closing !== undefined || this.#stoppedOwners.has(owner)
-    return state === 'ready' && spec.restart.when !== 'never' && !isLeaving && !isEnding
+  #ownedBy(owner: Owner): Service[] {
+    return [...this.#services.values()].filter(service => service.owner === owner)
   }
 
-  /** True from the moment that a replica of this service is replaced, until its successor is ready. */
-  #isReplacingReplicaOf({ name, replicaOf = name }: ServiceSpec): boolean {
-    return [...this.#services.values()]
-      .filter(({ spec }) => (spec.replicaOf ?? spec.name) === replicaOf)
-      .some(({ spec, state, replaceCause, replaced, hasNewConfig, isSurplus, status }) => {
-        if (isSurplus) return false
-        if (state === 'stopping' || state === 'stopped') return !startsFirst(spec) || !status.difference
-        if (state === 'ready') return replaceCause !== undefined
-        return replaced !== undefined || hasNewConfig
-      })
+  /** Returns the other instances with the same name: a predecessor, or a successor. */
+  #othersOf(service: Service): Service[] {
+    return this.#named(service.spec.name).filter(other => other !== service)
   }
 
-  /** Takes what runs under a replica's name as a replica, so that a change to `scale` restarts nothing. */
-  #findReplicas(configured: readonly ServiceSpec[], recorded: readonly string[]): void {
-    const templatesIn = (specs: readonly ServiceSpec[]) =>
-      specs
-        .filter(({ scale }) => scale !== undefined)
-        .map(({ name }) => name)
-        .sort()
-    const templates = templatesIn(configured)
-    if (templates.join() !== templatesIn(this.wanted('configuration')).join()) this.#keepsRemoved = true
-    const isReplica = (name: string) =>
-      templates.some(service => replicaNumber(service, name) !== undefined)
-    const running = [...this.#services.values()]
-      .filter(({ owner, isSurplus }) => owner === 'configuration' && !isSurplus)
-      .map(({ spec }) => spec.name)
-    const names = [...this.#replicas, ...running, ...recorded].filter(isReplica)
-    this.#replicas.clear()
-    for (const name of names) this.#replicas.add(name)
-    for (const name of recorded.filter(isReplica)) this.#recordedReplicas.add(name)
-  }
-
-  #updateWanted(owner: Owner): ServiceSpec[] {
-    const replicasOf = (template: ServiceSpec) =>
-      [...this.#replicas]
-        .filter(name => replicaNumber(template.name, name) !== undefined)
-        .map(name => replicaSpec(template, name))
-    const wanted = this.wanted(owner).flatMap(spec =>
-      spec.scale === undefined ? spec : replicasOf(spec),
-    )
-    this.#wanted.set(owner, wanted)
-    return wanted
-  }
-
-  /** A damaged record names no owner. It belongs to the owner that wants a service of its name. */
-  #recordedKeysOf(owner: Owner, wanted: readonly ServiceSpec[]): string[] {
-    const isWanted = (key: string) =>
-      wanted.some(({ name, scale }) =>
-        scale === undefined
-          ? name === serviceOf(key)
-          : replicaNumber(name, serviceOf(key)) !== undefined,
-      )
-    return [...recordedOwners(this.#config.stateDir)]
-      .filter(([key, recorded]) => (recorded === undefined ? isWanted(key) : recorded === owner))
-      .map(([key]) => key)
+  /** True if no service of this owner may start. */
+  #isEnding(owner: Owner): boolean {
+    return this.#closing !== undefined || this.#stoppedOwners.has(owner)
   }
 
   /** @param specs by the keys of the new services */
@@ -582,7 +487,7 @@ export class Supervisor implements AsyncDisposable {
     await this.#removeDuplicates(added)
     for (const { spec } of added) {
       const hasEnded = this.#named(spec.name).every(({ state }) => state === 'stopped')
-      if (this.#recordedReplicas.delete(spec.name) && hasEnded) this.removeReplica(spec.name)
+      if (this.#wanted.takeRecordedReplica(spec.name) && hasEnded) this.removeReplica(spec.name)
     }
     for (const service of added) service.isBusy = false
     this.#reconcile()
@@ -591,7 +496,7 @@ export class Supervisor implements AsyncDisposable {
   /** An earlier agent may have recorded two instances of a service, of which at least one has ended. */
   async #removeDuplicates(added: readonly Service[]): Promise<void> {
     for (const service of added) {
-      const others = this.#named(service.spec.name).filter(other => other !== service)
+      const others = this.#othersOf(service)
       if (service.state !== 'stopped' || !others.some(other => added.includes(other))) continue
       await service.release({ remove: true })
       this.#services.delete(service.key)
@@ -605,11 +510,11 @@ export class Supervisor implements AsyncDisposable {
     return new Service(key, spec, owner, hasNewConfig, {
       ...deps,
       createRuntime: events => {
-        const isWanted = this.#wanted.get(owner)?.some(wanted => wanted.name === name) === true
-        return this.#runtimeFor(key, spec, isWanted, deps, events)
+        const isWanted = this.#wanted.find(owner, name) !== undefined
+        return this.#runtimes.create(key, spec, isWanted, deps, events)
       },
-      endFile: new EndFile(this.#pathsOf(key).end, log),
-      wantedSpec: () => this.#wanted.get(owner)?.find(wanted => wanted.name === name),
+      endFile: new EndFile(this.#runtimes.pathsOf(key).end, log),
+      wantedSpec: () => this.#wanted.find(owner, name),
       onOutput: line => this.#output.notify({ name, owner, line }),
       onChange: status => {
         this.#changes.notify(status)
@@ -627,7 +532,7 @@ export class Supervisor implements AsyncDisposable {
     }
     const run = new ReleaseRun(spec, how, {
       ...deps,
-      createRuntime: events => this.#runtimeFor(spec.name, spec, how === 'start', deps, events),
+      createRuntime: events => this.#runtimes.create(spec.name, spec, how === 'start', deps, events),
     })
     this.#releases.set(service.name, run)
     void run.ended.then(() => {
@@ -635,24 +540,6 @@ export class Supervisor implements AsyncDisposable {
       this.#schedule()
     })
     return run
-  }
-
-  /** @param isWanted false if `spec` may say nothing about what runs */
-  #runtimeFor(
-    key: string,
-    spec: ServiceSpec,
-    isWanted: boolean,
-    deps: RuntimeDeps,
-    events: RuntimeEvents,
-  ): Runtime {
-    const paths = this.#pathsOf(key)
-    // What runs may have been started with another configuration.
-    const isContainer =
-      isContainerRunning(paths.record) ??
-      (spec.image !== undefined || (!isWanted && existsSync(paths.engineTime)))
-    return isContainer
-      ? new ContainerRuntime(key, spec, paths, this.#engine, deps, events)
-      : new ProcessRuntime(spec, paths, deps, events)
   }
 
   #schedule(): void {
@@ -665,7 +552,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   #reconcile(): void {
-    for (const owner of this.#wanted.keys()) {
+    for (const owner of this.#wanted.owners()) {
       for (const step of this.#steps(owner)) this.#perform(step)
     }
     this.#logBlockedChange()
@@ -673,17 +560,11 @@ export class Supervisor implements AsyncDisposable {
   }
 
   #steps(owner: Owner): Step[] {
-    if (this.#closing !== undefined || this.#stoppedOwners.has(owner)) return []
-    const owned = [...this.#services.values()].filter(
-      service => service.owner === owner && !service.isBusy,
-    )
+    if (this.#isEnding(owner)) return []
+    const owned = this.#ownedBy(owner).filter(({ isBusy }) => !isBusy)
     const canStopSafely = owner !== 'configuration' || this.#drainer !== undefined
-    return nextSteps(
-      this.#wanted.get(owner) ?? [],
-      owned,
-      canStopSafely,
-      owner === 'configuration' && this.#keepsRemoved,
-    )
+    const keepsRemoved = owner === 'configuration' && this.#wanted.keepsRemoved
+    return nextSteps(this.#wanted.of(owner), owned, canStopSafely, keepsRemoved)
   }
 
   #perform(step: Step): void {
@@ -691,7 +572,7 @@ export class Supervisor implements AsyncDisposable {
     if (service === undefined) return
     // A name has two instances at most. So the older one must go if its successor is outdated, too.
     if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
-      for (const other of this.#named(service.spec.name)) if (other !== service) other.hurry()
+      for (const other of this.#othersOf(service)) other.hurry()
     if (step.kind === 'start') service.start()
     else if (step.kind === 'remove') void this.#remove(service)
     else if (step.kind === 'wait-for-port')
@@ -712,27 +593,20 @@ export class Supervisor implements AsyncDisposable {
     if (drainer !== undefined) await service.waitForTurn(drainer, limit)
     // While the service waited, the configuration or the agent's own state may have changed.
     const { difference, pid, name } = service.status
-    if (difference === undefined || this.#stoppedOwners.has(service.owner)) return
-    if (service.state === 'stopping' || this.#closing !== undefined) return
+    if (difference === undefined || service.state === 'stopping' || this.#isEnding(service.owner))
+      return
     this.#deps.log.info(
       { service: name, pid },
       STOP_REASONS[service.isSurplus ? 'surplus' : difference],
     )
-    if (this.#mayDrainLong(service)) service.allowLongDrain()
+    const next = this.#wanted.find(service.owner, name)
+    if (mayDrainLong(service, next, this.#othersOf(service))) service.allowLongDrain()
     service.stop(drainer)
-  }
-
-  /** True if only its memory is the reason to stop an instance, and its successor runs beside it. */
-  #mayDrainLong(service: Service): boolean {
-    const { owner, spec, replaceCause } = service
-    const next = this.#wanted.get(owner)?.find(({ name }) => name === spec.name)
-    if (next === undefined || isBroken(replaceCause) || hasNewConfigAfter(service, next)) return false
-    return this.#named(spec.name).some(other => other !== service && other.state === 'ready')
   }
 
   /** Pulls the image of the next instance while the old one still runs. @returns false after an error */
   async #hasImageForSuccessor(service: Service): Promise<boolean> {
-    const next = this.#wanted.get(service.owner)?.find(({ name }) => name === service.spec.name)
+    const next = this.#wanted.find(service.owner, service.spec.name)
     if (next?.image === undefined || service.state !== 'ready' || !hasNewConfigAfter(service, next))
       return true
     try {
@@ -759,7 +633,7 @@ export class Supervisor implements AsyncDisposable {
     service.isBusy = true
     await service.release({ remove: true })
     this.#services.delete(service.key)
-    if (this.#closing !== undefined || this.#stoppedOwners.has(service.owner)) return
+    if (this.#isEnding(service.owner)) return
     await this.#addWanted(service)
     if (service.isSurplus) this.#changes.notify(service.status) // its name and its port are free now
     this.#schedule()
@@ -769,9 +643,8 @@ export class Supervisor implements AsyncDisposable {
   async #addWanted(outdated: Service): Promise<void> {
     const { owner, spec } = outdated
     const { name } = spec
-    const wanted = this.#wanted.get(owner)?.find(candidate => candidate.name === name)
-    const hasSuccessor = this.#named(name).some(service => service !== outdated)
-    if (wanted === undefined || hasSuccessor) return
+    const wanted = this.#wanted.find(owner, name)
+    if (wanted === undefined || this.#othersOf(outdated).length > 0) return
     const key = this.#services.has(name) ? `${name}.2` : name
     const hasNewConfig = hasNewConfigAfter(outdated, wanted)
     await this.#add(new Map([[key, wanted]]), owner, hasNewConfig, outdated.replaceCause).catch(
@@ -805,10 +678,6 @@ export class Supervisor implements AsyncDisposable {
     })
   }
 
-  #pathsOf(name: string): ServicePaths {
-    return pathsOf(name, this.#config.stateDir, this.#config.runDir)
-  }
-
   async #close(options: { readonly remove: boolean }): Promise<void> {
     this.#ended.abort()
     await Promise.all([...this.#services.values()].map(service => service.release(options)))
@@ -826,21 +695,3 @@ const STOP_REASONS = {
   surplus: 'a replica is no longer needed here; draining and stopping it',
   gone: 'a service is no longer configured; draining and stopping it',
 } as const
-
-/** False if an instance is replaced only because it is not well. Then no newer image is pulled. */
-function hasNewConfigAfter({ spec, mustRestart, replaceCause }: Service, next: ServiceSpec): boolean {
-  return replaceCause === undefined || differenceFrom(next, { spec, mustRestart }) !== undefined
-}
-
-function makeDirectories(config: SupervisorConfig): void {
-  for (const path of [config.stateDir, config.runDir]) {
-    try {
-      mkdirSync(path, { recursive: true, mode: 0o700 })
-      accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK)
-    } catch (cause) {
-      const advice =
-        'No service was started. Give this user access to the directory, or choose another one'
-      throw new StateDirError(`cannot write to ${path}: ${messageOf(cause)}. ${advice}`, { cause })
-    }
-  }
-}

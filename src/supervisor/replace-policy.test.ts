@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { ReplaceBackoff } from './replacement.ts'
+import { ReplaceBackoff } from './replace-policy.ts'
 
 test('the pause between two replacements doubles from 30 s to 30 min, and a long healthy time ends that', () => {
   const backoff = new ReplaceBackoff()

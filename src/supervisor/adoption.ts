@@ -1,0 +1,48 @@
+/** Decides what a supervisor does with the instances that an earlier agent has recorded. */
+import { serviceOf } from '../logs/index.ts'
+import { type Owner, placeholderSpec, replicaNumber, type ServiceSpec } from './spec.ts'
+
+/**
+ * Returns the keys of an owner's records. A damaged record names no owner. It belongs to the owner that
+ * wants a service of its name.
+ * @param records maps each key to its owner
+ */
+export function recordedKeysOf(
+  owner: Owner,
+  configured: readonly ServiceSpec[],
+  records: ReadonlyMap<string, Owner | undefined>,
+): string[] {
+  const isWanted = (key: string) =>
+    configured.some(({ name, scale }) =>
+      scale === undefined ? name === serviceOf(key) : replicaNumber(name, serviceOf(key)) !== undefined,
+    )
+  return [...records]
+    .filter(([key, recorded]) => (recorded === undefined ? isWanted(key) : recorded === owner))
+    .map(([key]) => key)
+}
+
+/**
+ * Returns the instances that the supervisor must add, by their keys. A recorded service that is no
+ * longer wanted is adopted too, so that the supervisor can stop it.
+ * @param isManaged tells whether the supervisor already has an instance of this name
+ */
+export function missingInstances(
+  wanted: readonly ServiceSpec[],
+  recordedKeys: readonly string[],
+  isManaged: (name: string) => boolean,
+): Map<string, ServiceSpec> {
+  const unwanted = recordedKeys.map(serviceOf).filter(name => !wanted.some(spec => spec.name === name))
+  const missing = [...wanted, ...unwanted.map(placeholderSpec)].filter(({ name }) => !isManaged(name))
+  return new Map(
+    missing.flatMap(spec => {
+      const own = recordedKeys.filter(key => serviceOf(key) === spec.name)
+      return (own.length > 0 ? own : [spec.name]).map(key => [key, spec] as const)
+    }),
+  )
+}
+
+/** Returns the specification of an adopted instance that is outdated. It stops and registers by the new settings. */
+export function adoptedSpecOf(outdated: ServiceSpec, wanted: ServiceSpec | undefined): ServiceSpec {
+  const { stop, register, replicaOf } = wanted ?? outdated
+  return { ...outdated, stop, register, ...(register && replicaOf && { replicaOf }) }
+}

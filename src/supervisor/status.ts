@@ -1,0 +1,64 @@
+import type { Failure } from './failure.ts'
+import type { CheckLimit, ServiceReason } from './reason.ts'
+import type { MemoryUse, ReplaceCause } from './replacement.ts'
+import type { Instance } from './runtime.ts'
+import type { ServiceState } from './service-core.ts'
+import type { Owner, ServiceEndpoint, ServiceSpec } from './spec.ts'
+import type { Difference } from './steps.ts'
+
+export interface ServiceStatus {
+  /** Tells apart two instances of one name, which run side by side during a replacement. */
+  readonly key: string
+  readonly name: string
+  readonly owner: Owner
+  readonly state: ServiceState
+  /** Undefined if nothing runs. */
+  readonly instance: Instance | undefined
+  readonly pid: number | undefined
+  /** Time of the last change of `state`, in milliseconds since 1970. */
+  readonly since: number
+  readonly reason: ServiceReason | undefined
+  /** Number of restarts by the restart policy. */
+  readonly restarts: number
+  /** Number of runs in a row that were shorter than `restart.stable`. At least 1. */
+  readonly failures?: number
+  /** True for a replica that stops because the ring no longer needs it. */
+  readonly isSurplus?: boolean
+  /** Set for an instance whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
+  readonly patience?: AbortSignal | undefined
+  /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
+  readonly isUnasked?: boolean
+  /** True if an earlier agent started this instance. */
+  readonly adopted: boolean
+  /** True if this instance has been ready, perhaps under an earlier agent. */
+  readonly wasReady?: boolean
+  /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
+  readonly difference: Difference | undefined
+  /** Set while this instance is replaced because it is not well. */
+  readonly replaceCause?: ReplaceCause | undefined
+  /** Why the previous instance was replaced, if it was not well. */
+  readonly replaced?: ReplaceCause | undefined
+  /** Set if the instance was near its `mem_limit` right after its start and still is, or if instances reach it again and again. */
+  readonly tooLarge?: MemoryUse | undefined
+  /** The specification of the running instance, or of the next one. */
+  readonly spec: ServiceSpec
+  /** Undefined if the service is not announced to balancers. */
+  readonly endpoint: ServiceEndpoint | undefined
+  /** Why the next instance cannot be prepared. */
+  readonly successorProblem: string | undefined
+  /** The last 20 lines of this instance, or of the last one if none runs. */
+  readonly lastLines: readonly string[]
+  /** The last failure, also if the service runs again. */
+  readonly failure: Failure | undefined
+  /** True if the service has a command `release` in the configuration. */
+  readonly hasRelease?: boolean
+  /** Set if the last readiness check has passed, but has seen no page. */
+  readonly checkLimit?: CheckLimit | undefined
+}
+
+/** Takes services out of traffic. Both functions never reject, and end early if `signal` aborts. */
+export interface Drainer {
+  /** Waits until the service's pool has enough servers without it. */
+  waitForTurn(service: ServiceStatus, signal: AbortSignal): Promise<void>
+  drain(service: ServiceStatus, signal: AbortSignal): Promise<void>
+}
