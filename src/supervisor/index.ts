@@ -8,9 +8,11 @@
  * service. `runtime.ts` is the interface to processes and containers.
  */
 export type { LogPage, LogQuery } from '../logs/index.ts'
+export { watchMemoryLimits } from './drivers/memory-limits.ts'
 export { checkReadiness } from './drivers/readiness.ts'
 export type { ReleaseRun } from './drivers/release-run.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
+export { KILL_REPORTED_MS, KilledStops } from './killed-stops.ts'
 export { patientStopOf, type Urgency } from './patience.ts'
 export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
 export { isBroken, type MemoryUse, type ReplaceCause } from './replacement.ts'

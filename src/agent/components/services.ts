@@ -3,18 +3,24 @@ import { type ReportedDeploys, startDeploys } from '../../deploy/index.ts'
 import { drainCommands, OperatorDrains } from '../../drain/index.ts'
 import type { ContainerWatcher } from '../../providers/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
-import type { ServiceStatus } from '../../supervisor/index.ts'
+import {
+  KILL_REPORTED_MS,
+  KilledStops,
+  type ServiceReason,
+  type ServiceStatus,
+  watchMemoryLimits,
+} from '../../supervisor/index.ts'
 import type { SharedAddresses } from '../../vip/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { HostMeter } from '../services/host-meter.ts'
-import { KilledStops } from '../services/killed-stops.ts'
+import { HostMeter, measureMemory } from '../services/host-meter.ts'
 import { logsOf } from '../services/logs.ts'
-import { watchMemoryLimits } from '../services/memory-limits.ts'
 import { HostServices, replaceOutdated } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 import type { Overrides } from '../../scaling/index.ts'
+
+const KILL_RECORDS_MAX = 1_000
 
 /** Lets operators restart this host's services, and read their logs and their use of the host. */
 export function manageServices(
@@ -33,8 +39,7 @@ export function manageServices(
 ): HostServices {
   const { config, clock, supervisor, components } = node
   const services = new HostServices({ ...node, scheduler, overrides })
-  const killedStops = new KilledStops(node)
-  node.scope.defer(killedStops.follow())
+  const killedStops = followKilledStops(node)
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
@@ -56,9 +61,27 @@ export function manageServices(
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
     },
-    warnings: () => [...services.warnings(), ...killedStops.warnings()],
+    warnings: () => [
+      ...services.warnings(),
+      ...killedStops.warnings(supervisor.wanted('configuration'), clock.wallMs()),
+    ],
   })
   return services
+}
+
+/** Also reads the journal, because services are often killed when an agent stops. */
+function followKilledStops({ clock, supervisor, journal, scope }: NodeContext): KilledStops {
+  const kills = new KilledStops()
+  journal
+    .read({ kinds: ['service'], sinceMs: clock.wallMs() - KILL_REPORTED_MS, limit: KILL_RECORDS_MAX })
+    .then(({ records }) => {
+      for (const record of records)
+        if (record.kind === 'service')
+          kills.note(record.service, record.why as ServiceReason | undefined, record.at)
+    })
+    .catch(() => undefined) // the journal reports its own problems
+  scope.defer(supervisor.onChange(({ name, reason, since }) => kills.note(name, reason, since)))
+  return kills
 }
 
 /** Lets operators take servers out of traffic on all balancers, and the shared addresses from a balancer. */
@@ -99,7 +122,7 @@ export function replaceOutdatedServices(node: NodeContext, services: HostService
 
 /** Replaces the instances that come near their `mem_limit`. */
 export function enforceMemoryLimits(node: NodeContext): void {
-  node.scope.run(signal => watchMemoryLimits(node, signal))
+  node.scope.run(signal => watchMemoryLimits({ ...node, measureMemory }, signal))
 }
 
 /** Ends the agent when its main service has ended for good. Then a container ends, too. */

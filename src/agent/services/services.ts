@@ -25,10 +25,15 @@ import {
 } from '../../cluster/index.ts'
 import type { KeptLines } from '../../logs/index.ts'
 import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
-import { envFileChanges, rolloutOf, ScaledRestarts, withCurrentEnvFiles } from '../../deploy/index.ts'
+import {
+  envFileChanges,
+  rolloutOf,
+  ScaledRestarts,
+  Trial,
+  withCurrentEnvFiles,
+} from '../../deploy/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
 import type { Overrides } from '../../scaling/index.ts'
-import { Trial } from './trial.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {

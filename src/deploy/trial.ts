@@ -1,5 +1,5 @@
-import type { RolloutReport } from '../../api/index.ts'
-import { type Clock, sleep } from '../../base/index.ts'
+import type { RolloutReport } from '../api/index.ts'
+import { type Clock, sleep } from '../base/index.ts'
 
 interface TrialDeps {
   readonly clock: Clock

@@ -1,13 +1,21 @@
 import { type Clock, sleep } from '../../base/index.ts'
-import type { Supervisor } from '../../supervisor/index.ts'
-import { measureMemory } from './host-meter.ts'
+import type { ServiceStatus } from '../status.ts'
+import type { Supervisor } from './supervisor.ts'
+
+interface MemoryLimitsDeps {
+  readonly clock: Clock
+  readonly supervisor: Supervisor
+  readonly measureMemory: (
+    services: readonly ServiceStatus[],
+  ) => Promise<{ instanceId: string; bytes: number }[]>
+}
 
 /** The pause between two samples. A sample reads all of /proc, so a host with many processes pauses longer. */
 const PAUSE = { msMin: 500, msMax: 2_000, timesSample: 50 }
 
 /** Tells the supervisor the memory of each ready or patiently stopping instance that has `mem_limit`, until `signal` aborts. */
 export async function watchMemoryLimits(
-  { clock, supervisor }: { readonly clock: Clock; readonly supervisor: Supervisor },
+  { clock, supervisor, measureMemory }: MemoryLimitsDeps,
   signal: AbortSignal,
 ): Promise<void> {
   const limited = () =>

@@ -1,0 +1,33 @@
+import type { ServiceReason } from './reason.ts'
+import { replicaNumber, type ServiceSpec } from './spec.ts'
+
+/** A kill is reported for a day, so that somebody sees it. */
+export const KILL_REPORTED_MS = 86_400_000
+
+/** Names the services whose stop has ended with SIGKILL, until their `stop.timeout` is raised. Times are wall times. */
+export class KilledStops {
+  /** The last kill of each instance, by its name. */
+  readonly #kills = new Map<string, { readonly timeoutMs: number; readonly atMs: number }>()
+
+  /** Takes a change of an instance. The changes may come in any order. */
+  note(name: string, reason: ServiceReason | undefined, atMs: number): void {
+    if (reason?.code === 'stop-timeout' && atMs >= (this.#kills.get(name)?.atMs ?? 0))
+      this.#kills.set(name, { timeoutMs: reason.timeoutMs, atMs })
+  }
+
+  warnings(
+    configured: readonly ServiceSpec[],
+    nowMs: number,
+  ): { code: 'stop-killed'; service: string; timeoutMs: number }[] {
+    const recent = [...this.#kills].filter(([, { atMs }]) => nowMs - atMs < KILL_REPORTED_MS)
+    const services = configured.filter(({ name, replicaOf = name }) => replicaOf === name)
+    return services.flatMap(({ name: service, stop }) => {
+      const [, kill] =
+        recent.find(
+          ([name, { timeoutMs }]) =>
+            replicaNumber(service, name) !== undefined && timeoutMs >= stop.timeout,
+        ) ?? []
+      return kill === undefined ? [] : { code: 'stop-killed', service, timeoutMs: kill.timeoutMs }
+    })
+  }
+}
