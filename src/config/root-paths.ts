@@ -3,7 +3,7 @@ import { pathsIn, pathsOfRootStep } from '../supervisor/schema.ts'
 import type { CompleteSettings } from './complete.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import type { ProblemReporter } from './problems.ts'
-import { FILES } from './service-directory.ts'
+import { FILES } from './s6-service.ts'
 
 /** A path whose content root runs or obeys, with the setting that names it. */
 type RootPath = readonly [setting: string, path: string | undefined]

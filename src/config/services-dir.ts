@@ -3,7 +3,7 @@ import { checkAgainst } from './check.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
-import { FILES, servicesIn } from './service-directory.ts'
+import { FILES, servicesIn } from './s6-service.ts'
 import { EMPTY_SOURCE, type Source } from './text-file.ts'
 
 interface ServicesDir extends Source {
