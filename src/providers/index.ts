@@ -1,7 +1,7 @@
 /**
  * providers: tells a balancer which servers exist. A provider yields a whole list, or "unknown", and a
  * provider that fails takes no server out of traffic. `provider.ts` has the interface. `Providers` runs all
- * of one balancer. `routes/` decides which host names they get. Each other folder is one provider.
+ * of one balancer. Each folder is one provider.
  */
 import type { Starters } from './pool-providers.ts'
 import type { Registrars } from './registrar.ts'
@@ -36,12 +36,8 @@ export { type ContainerWatcher, watchContainers } from './docker/container-watch
 export { DockerProvider } from './docker/docker-provider.ts'
 export { followRoutes, routeWarnings } from './docker/follow-routes.ts'
 export { OtherHosts } from './docker/other-hosts.ts'
-export { RouteClaims, SavedRoutes } from './docker/route-claims.ts'
 export { GossipProvider } from './gossip/gossip-provider.ts'
 export type { Listing, Provider, RegistryAccess } from './provider.ts'
 export type { Registrations } from './registrations.ts'
 export { Providers } from './providers.ts'
-export { type ContainerSite, containerSites } from './routes/container-sites.ts'
-export { LabelRoutes, type RoutePlan } from './routes/label-routes.ts'
-export { coversHost, coversPath } from './routes/route-group.ts'
 export type { Workload, WorkloadState } from './workload.ts'

@@ -53,7 +53,9 @@ const mayImport: Record<string, readonly string[]> = {
     'codec',
     'base',
   ],
+  routes: ['messages', 'api', 'haproxy', 'pool', 'base'],
   providers: [
+    'routes',
     'outbound',
     'cluster',
     'config',
@@ -125,6 +127,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   diagnostics: [
+    'routes',
     'metrics',
     'providers',
     'vip',
@@ -146,6 +149,7 @@ const mayImport: Record<string, readonly string[]> = {
     'base',
   ],
   agent: [
+    'routes',
     'metrics',
     'shipping',
     'vip',
@@ -212,10 +216,10 @@ const order: Record<string, readonly string[]> = {
   ledger: ['.', 'drivers'],
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],
+  routes: ['.', 'labels'],
   cluster: ['drivers', 'tags', 'peers', 'joining', '.'],
   providers: [
     'drivers',
-    'routes',
     '.',
     'gossip',
     'docker',

@@ -21,19 +21,13 @@ import type {
 } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import { toNamedServer } from '../../pool/index.ts'
+import { type ContainerSite, LabelRoutes, type RoutePlan } from '../../routes/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { AgentConfig, BalancerSettings, ProviderSettings } from '../../config/index.ts'
 import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
 import { concurrenciesIn, type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
-import {
-  type ContainerSite,
-  containerSites,
-  type DockerProvider,
-  LabelRoutes,
-  type Providers,
-  type RoutePlan,
-} from '../../providers/index.ts'
+import type { DockerProvider, Providers } from '../../providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
 import { copyAccessLog } from './copy-access-log.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'

@@ -13,8 +13,9 @@ import {
   whyReport,
 } from '../../diagnostics/index.ts'
 import { askForAddresses, type OperatorDrains } from '../../drain/index.ts'
+import { containerSites } from '../../routes/index.ts'
 import { type Overview, requireReplicas } from '../../scaling/index.ts'
-import { containerSites, type ContainerWatcher } from '../../providers/index.ts'
+import type { ContainerWatcher } from '../../providers/index.ts'
 import type { SharedAddresses } from '../../vip/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { historyOf } from '../journal/journal-api.ts'

@@ -6,11 +6,10 @@ import {
   DockerProvider,
   followRoutes,
   OtherHosts,
-  RouteClaims,
   routeWarnings,
-  SavedRoutes,
   watchContainers,
 } from '../../providers/index.ts'
+import { RouteClaims, SavedRoutes } from '../../routes/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { HostContext, NodeContext } from './context.ts'

@@ -3,7 +3,7 @@ import type { AddressReport, HistoryRecord, WhySeverity } from '../../api/index.
 import { isBalancer, unreadyPoolsIn, poolsIn } from '../../cluster/index.ts'
 import { type GuardReport, isListed, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { Warning } from '../../messages/index.ts'
-import type { ContainerSite } from '../../providers/index.ts'
+import type { ContainerSite } from '../../routes/index.ts'
 import type { Replicas } from '../../scaling/index.ts'
 import type { DrainFacts, Facts, MemberFacts, PoolFacts, ServerFacts, ServiceFacts } from './facts.ts'
 

@@ -18,7 +18,7 @@ import {
 } from '../../codec/index.ts'
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
 import type { GuardReport, Reason, Source } from '../../pool/index.ts'
-import type { ContainerSite } from '../../providers/index.ts'
+import type { ContainerSite } from '../../routes/index.ts'
 import type { Replicas } from '../../scaling/index.ts'
 import type { ServiceReason } from '../../supervisor/index.ts'
 import type { Endpoint } from '../../cluster/index.ts'

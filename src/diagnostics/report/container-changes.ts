@@ -1,6 +1,6 @@
 import type { ReportChange } from '../../api/index.ts'
 import { groupBy } from '../../base/index.ts'
-import type { ContainerSite } from '../../providers/index.ts'
+import type { ContainerSite } from '../../routes/index.ts'
 
 /** The containers that a host tells in its first moments may have run for long. */
 const FIRST_LIST_MS = 15_000

@@ -1,6 +1,7 @@
 /** Formats the facts behind the findings for the API. */
 import { type AddressReport, placesOf, type WhyEvidence, type WhyFact } from '../../api/index.ts'
 import type { GuardReport } from '../../pool/index.ts'
+import type { ContainerSite } from '../../routes/index.ts'
 import { addressesIn } from '../findings/addresses.ts'
 import type {
   BalancerFacts,
@@ -12,7 +13,6 @@ import type {
   ServiceFacts,
 } from '../findings/facts.ts'
 import { addressBalancerText, addressRole, toOneLine, toSentence } from '../../messages/index.ts'
-import type { ContainerSite } from '../../providers/index.ts'
 import { findReplicas, type Replicas } from '../../scaling/index.ts'
 import { scaleReport } from './scale.ts'
 

@@ -1,6 +1,6 @@
 /** Finds what a host name, a container's name or a Compose service stands for. */
 import type { BalancerSettings } from '../../haproxy/index.ts'
-import { type ContainerSite, coversHost, coversPath } from '../../providers/index.ts'
+import { type ContainerSite, coversHost, coversPath } from '../../routes/index.ts'
 import type { Facts } from '../findings/facts.ts'
 import type { Sources } from './sources.ts'
 

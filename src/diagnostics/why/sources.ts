@@ -1,7 +1,7 @@
 import type { AddressReport, DrainReport, ReportProvider, SinkReport } from '../../api/index.ts'
 import type { Clock, Log } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
-import type { ContainerSite } from '../../providers/index.ts'
+import type { ContainerSite } from '../../routes/index.ts'
 import type { Overview } from '../../scaling/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'

@@ -23,6 +23,14 @@ import {
 } from '../../docker/index.ts'
 import { advertisedAddress } from '../../memberlist/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
+import {
+  CONTAINERS_MAX,
+  type HostContainers,
+  type LabeledContainer,
+  type RouteGroup,
+  routeGroupsOf,
+  withPriorities,
+} from '../../routes/index.ts'
 import type { ServiceEndpoint } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import type { Warning } from '../../messages/index.ts'
@@ -39,14 +47,6 @@ import {
   seenFromOutside,
   swarmServiceOf,
 } from './found-container.ts'
-import {
-  CONTAINERS_MAX,
-  type HostContainers,
-  type LabeledContainer,
-} from '../routes/labeled-container.ts'
-import type { RouteGroup } from '../routes/route-group.ts'
-import { routeGroupsOf } from './route-claims.ts'
-import { withPriorities } from './traefik-priority.ts'
 
 /** Finds what events have not told. */
 const LOOK_AT_LEAST_EVERY_MS = 60_000

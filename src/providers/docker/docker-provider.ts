@@ -1,9 +1,8 @@
 import type { Warning } from '../../messages/index.ts'
+import type { MemberContainers, RouteClaims } from '../../routes/index.ts'
 import type { Listing, Provider } from '../provider.ts'
-import type { MemberContainers } from '../routes/container-sites.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { OtherHosts } from './other-hosts.ts'
-import type { RouteClaims } from './route-claims.ts'
 
 /**
  * Lists the containers with labels that are not in the tags of their host: those that only this host reaches, and

@@ -1,9 +1,9 @@
 import { type ApiBackend, toRawRequest } from '../../api/index.ts'
 import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../base/index.ts'
+import { HostContainers } from '../../routes/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { DockerProvider } from './docker-provider.ts'
-import { HostContainers } from '../routes/labeled-container.ts'
 import { otherBalancers, routesVersionIn } from '../../cluster/index.ts'
 import type { Warning } from '../../messages/index.ts'
 

@@ -10,13 +10,17 @@ import {
 import type { ContainerReason } from '../../messages/index.ts'
 import {
   type LabeledContainer,
+  type LabeledServer,
   NOTES_MAX,
+  printable,
+  problemTexts,
+  readContainer,
+  type Reading,
+  refused,
+  routeKey,
   type Site,
   TEXT_CHARS_MAX,
-} from '../routes/labeled-container.ts'
-import { routeKey } from '../routes/route-group.ts'
-import { printable, readContainer } from './read-container.ts'
-import { type LabeledServer, problemTexts, type Reading, refused } from './reading.ts'
+} from '../../routes/index.ts'
 
 /** The part of a container that only changes with its name. */
 export interface Known {

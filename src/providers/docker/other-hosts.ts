@@ -3,9 +3,8 @@ import { Listeners, type Log, messageOf, StateFile } from '../../base/index.ts'
 import { isHostLocal } from '../../cluster/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
+import { HostContainers, type MemberContainers } from '../../routes/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { MemberContainers } from '../routes/container-sites.ts'
-import { HostContainers } from '../routes/labeled-container.ts'
 
 const Saved = z.array(z.tuple([z.string(), HostContainers]))
 

@@ -6,13 +6,8 @@ import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import { until } from '../../../lab/harness/wait.ts'
 import { silentLog, StateFile, systemClock, systemRandom } from '../../../src/base/index.ts'
 import { loadConfig } from '../../../src/config/index.ts'
-import {
-  DockerProvider,
-  OtherHosts,
-  RouteClaims,
-  SavedRoutes,
-  watchContainers,
-} from '../../../src/providers/index.ts'
+import { DockerProvider, OtherHosts, watchContainers } from '../../../src/providers/index.ts'
+import { RouteClaims, SavedRoutes } from '../../../src/routes/index.ts'
 import { providerConformance } from '../../support/provider-conformance.ts'
 import { docker } from './engine.ts'
 

@@ -1,6 +1,6 @@
 /** Accounts for each container with labels: it has a server on this balancer, or a reason why not. Pure. */
-import type { ReportContainer } from '../../api/index.ts'
-import type { ContainerReason, GuestRefusal } from '../../messages/index.ts'
+import type { ReportContainer } from '../api/index.ts'
+import type { ContainerReason, GuestRefusal } from '../messages/index.ts'
 import type { Admission } from './admission.ts'
 import type { LabeledContainer, Site } from './labeled-container.ts'
 

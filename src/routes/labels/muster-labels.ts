@@ -12,7 +12,7 @@ import {
   toNumber,
   whyPortIsNeeded,
 } from './reading.ts'
-import { LABEL_POOL_PREFIX } from '../routes/route-group.ts'
+import { LABEL_POOL_PREFIX } from '../route-group.ts'
 
 const LABELS = ['pool', 'port', 'weight', 'host', 'path'].map(name => `muster.${name}`)
 

@@ -17,7 +17,7 @@ import {
   whyPortIsNeeded,
   withRest,
 } from './reading.ts'
-import { routeKey, ruleKey } from '../routes/route-group.ts'
+import { routeKey, ruleKey } from '../route-group.ts'
 import { hostsIn, readRule, RuleError } from './traefik-rule.ts'
 
 const ROUTERS = 'traefik.http.routers.'

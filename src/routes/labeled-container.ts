@@ -1,6 +1,6 @@
 /** Containers with labels, as their host tells them to the balancers. Balancers also save this. */
 import * as z from 'zod'
-import type { ContainerReason } from '../../messages/index.ts'
+import type { ContainerReason } from '../messages/index.ts'
 import { ROUTES_MAX, word } from './route-group.ts'
 
 /** The limits for one member, and for one container. */

@@ -1,9 +1,9 @@
 /** Decides which routes and servers of labels a balancer takes (docs/decisions/0020). Pure. */
-import { groupBy } from '../../base/index.ts'
-import { balancer } from '../../haproxy/config/schema.ts'
-import type { BalancerSettings, FrontendSettings, PoolSettings } from '../../haproxy/index.ts'
-import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
-import type { GuestRefusal } from '../../messages/index.ts'
+import { groupBy } from '../base/index.ts'
+import { balancer } from '../haproxy/config/schema.ts'
+import type { BalancerSettings, FrontendSettings, PoolSettings } from '../haproxy/index.ts'
+import { NO_SITE_POOL, type WantedServer } from '../pool/index.ts'
+import type { GuestRefusal } from '../messages/index.ts'
 import {
   coversHost,
   coversPath,

@@ -1,12 +1,13 @@
 /** Which routes a balancer takes from labels, and where a request goes then. */
 import { expect, test } from 'vitest'
-import { silentLog } from '../../base/index.ts'
-import { balancer } from '../../haproxy/config/schema.ts'
-import { NO_SITE_POOL, type WantedServer } from '../../pool/index.ts'
-import { toSentence } from '../../messages/to-sentence.ts'
-import { admit, isAdmitted } from '../routes/admission.ts'
-import { readContainer } from './read-container.ts'
-import { RouteClaims, routeGroupsOf, SavedRoutes } from './route-claims.ts'
+import { silentLog } from '../base/index.ts'
+import { balancer } from '../haproxy/config/schema.ts'
+import { NO_SITE_POOL, type WantedServer } from '../pool/index.ts'
+import { toSentence } from '../messages/to-sentence.ts'
+import { admit, isAdmitted } from './admission.ts'
+import { readContainer } from './labels/read-container.ts'
+import { routeGroupsOf } from './labels/route-groups.ts'
+import { RouteClaims, SavedRoutes } from './route-claims.ts'
 
 type Containers = Record<string, Record<string, string>>
 

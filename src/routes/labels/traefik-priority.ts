@@ -1,6 +1,6 @@
 /** Chooses between the routers of one host as Traefik does (docs/decisions/0045). Pure. */
 import { groupBy } from '../../base/index.ts'
-import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../routes/route-group.ts'
+import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../route-group.ts'
 import { printable } from './read-container.ts'
 import type { LabeledRoute, LabelProblem, RankedRoute, Reading } from './reading.ts'
 

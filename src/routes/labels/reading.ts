@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { isPoolName } from '../../pool/index.ts'
-import { LABEL_POOL_PREFIX, type Route, ruleKey } from '../routes/route-group.ts'
+import { LABEL_POOL_PREFIX, type Route, ruleKey } from '../route-group.ts'
 
 /** The input for readers of labels and variables. It stays the same until the container is removed. */
 export interface ContainerFacts {

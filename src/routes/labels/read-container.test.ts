@@ -1,7 +1,7 @@
 /** Each label is understood or named, whichever others the container has. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { TEXT_CHARS_MAX } from '../routes/labeled-container.ts'
+import { TEXT_CHARS_MAX } from '../labeled-container.ts'
 import { readContainer } from './read-container.ts'
 import { problemTexts } from './reading.ts'
 

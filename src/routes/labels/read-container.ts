@@ -1,5 +1,5 @@
 import { balancer } from '../../haproxy/config/schema.ts'
-import { LABEL_POOL_PREFIX } from '../routes/route-group.ts'
+import { LABEL_POOL_PREFIX } from '../route-group.ts'
 import { OF_CADDY, readCaddy } from './caddy.ts'
 import { readMusterLabels } from './muster-labels.ts'
 import { OF_NGINX_PROXY, readNginxProxy } from './nginx-proxy.ts'

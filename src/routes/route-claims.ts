@@ -1,15 +1,7 @@
 import * as z from 'zod'
-import { groupBy, Listeners, type Log, messageOf, type StateFile } from '../../base/index.ts'
-import type { RouteSource } from '../routes/label-routes.ts'
-import {
-  groupKey,
-  RouteClaim,
-  RouteGroup,
-  RouteGroups,
-  ROUTES_MAX,
-  word,
-} from '../routes/route-group.ts'
-import type { Reading } from './reading.ts'
+import { groupBy, Listeners, type Log, messageOf, type StateFile } from '../base/index.ts'
+import type { RouteSource } from './label-routes.ts'
+import { groupKey, RouteClaim, RouteGroup, RouteGroups, ROUTES_MAX, word } from './route-group.ts'
 
 export const SavedRoutes = z.object({
   claims: z.array(RouteClaim).readonly(),
@@ -17,33 +9,6 @@ export const SavedRoutes = z.object({
   usedPools: z.array(word).readonly(),
 })
 type RoutesFile = Pick<StateFile<z.output<typeof SavedRoutes>>, 'read' | 'write'>
-
-/** @param containers the oldest first */
-export function routeGroupsOf(containers: readonly { name: string; reading: Reading }[]): RouteGroup[] {
-  const groups = new Map<string, RouteGroup>()
-  let routesLeft = ROUTES_MAX
-  for (const { name, reading } of containers)
-    for (const [pool, ofPool] of groupBy(reading.routes, route => route.pool)) {
-      const routes = ofPool.map(({ host, path, except }) => ({
-        host,
-        ...(path && { path }),
-        ...(except && { except }),
-      }))
-      const { settings = {}, weight = 1 } = reading.servers.find(server => server.pool === pool) ?? {}
-      const group: RouteGroup = {
-        container: name.slice(0, 64),
-        ...(pool && { pool }),
-        routes,
-        settings: { ...settings },
-      }
-      if (weight !== 1) (groups.get(groupKey(group)) ?? group).hasWeights = true
-      if (groups.has(groupKey(group)) || routes.length > routesLeft) continue
-      if (!RouteGroup.safeParse(group).success) continue // balancers would refuse all routes of this host
-      groups.set(groupKey(group), group)
-      routesLeft -= routes.length
-    }
-  return [...groups.values()]
-}
 
 function textOf(groups: readonly RouteGroup[]): string {
   const texts = groups.map(group =>

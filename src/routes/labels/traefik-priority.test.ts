@@ -2,11 +2,11 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { balancer } from '../../haproxy/config/schema.ts'
-import { admit } from '../routes/admission.ts'
-import { coversHost, coversPath } from '../routes/route-group.ts'
+import { admit } from '../admission.ts'
+import { coversHost, coversPath } from '../route-group.ts'
 import { readContainer } from './read-container.ts'
 import { problemTexts } from './reading.ts'
-import { routeGroupsOf } from './route-claims.ts'
+import { routeGroupsOf } from './route-groups.ts'
 import { withPriorities } from './traefik-priority.ts'
 
 /** The labels of one router for each container, without the beginning of their names. */

@@ -1,4 +1,4 @@
-import { groupBy } from '../../base/index.ts'
+import { groupBy } from '../base/index.ts'
 import { claimKey } from './admission.ts'
 import type { RouteClaim } from './route-group.ts'
 

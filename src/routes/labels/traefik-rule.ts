@@ -1,4 +1,4 @@
-import { coversPath, EXCEPTIONS_MAX } from '../routes/route-group.ts'
+import { coversPath, EXCEPTIONS_MAX } from '../route-group.ts'
 
 /** The part of a request that a route can check. Undefined: any. */
 export interface RuleMatch {
