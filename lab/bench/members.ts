@@ -1,5 +1,5 @@
 /**
- * Many members in one process, on the wire the same as agents: Muster's gossip by its own door, without what an agent has
+ * Many members in one process, on the wire the same as agents: Muster's gossip by its own entry point, without what an agent has
  * besides. `tsx lab/bench/members.ts PLAN`, a `MembersPlan` as JSON. Prints `first T` when the first one joins, and `last T` when
  * the last one has joined; T is milliseconds since 1970. Runs until it is killed.
  */

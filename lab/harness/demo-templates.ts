@@ -37,10 +37,10 @@ backend web
 const WAIT_FOR_SERVER = `
     retries {{retries}}
     http-request wait-for-body time {{holdMs}}ms if { be_conn_free ge 1000000000 }
-    http-request del-header x-muster-door
-    http-request set-header x-muster-door %pid if { be_conn_free ge 1000000000 }
-    http-response return status 503 if { status 425 } { srv_name door }
-    server door unix@{{door}} id 99 maxconn 2000000000 backup non-stick`
+    http-request del-header x-muster-queue
+    http-request set-header x-muster-queue %pid if { be_conn_free ge 1000000000 }
+    http-response return status 503 if { status 425 } { srv_name muster_queue }
+    server muster_queue unix@{{queue}} id 99 maxconn 2000000000 backup non-stick`
 
 /**
  * A template as a careful user writes it. Numbered servers let members come and go without a

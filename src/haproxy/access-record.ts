@@ -32,7 +32,7 @@ export function accessRecordOf(
     decisions.table.get(pool, address)?.wanted.name ??
     layout.memberInSlot(`${pool}/${server}`, address) ??
     (layout.usesSlots ? address : server)
-  const hasServer = server !== '<NOSRV>' && server !== 'door'
+  const hasServer = server !== '<NOSRV>' && server !== 'muster_queue'
   const isRepeated = layout.config.pools[pool]?.retries.attempts !== 0
   // `muster_watch` has answered for a server that closed the connection, or was too slow.
   const isWatched = hasServer && request.ending === 'LH'

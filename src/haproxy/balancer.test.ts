@@ -350,7 +350,7 @@ listen site
     reloads: 0,
     pools: [{ servers: [{ name: a.server.name, state: 'ready' }] }],
   })
-  expect(second.status().pools[0]?.holdMs, 'no request waits where the template has no door').toBe(0)
+  expect(second.status().pools[0]?.holdMs, 'no request waits where the template has no queue').toBe(0)
   second.setServers([{ ...a.server, state: 'draining' }])
   await until(() => stateOf(second, a.server) === 'drain')
   await second.whenIdle()
@@ -530,7 +530,7 @@ test('a stopped HAProxy leaves no sockets behind', async () => {
     const names = await readdir(config.runDir, { recursive: true }) // also follows the link into the chroot
     return [...new Set(names.map(name => basename(name)))].filter(name => name.endsWith('.sock'))
   }
-  expect(await sockets()).toHaveLength(3) // HAProxy's two, and the door of its pool
+  expect(await sockets()).toHaveLength(3) // HAProxy's two, and the queue of its pool
   await balancer.stop({ keepHaproxy: false })
   expect(await sockets()).toEqual([])
 })

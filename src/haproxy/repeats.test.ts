@@ -103,7 +103,7 @@ test.each([1, 4])(
   },
 )
 
-test("a POST that the application answers with the door's status 425 runs once", async () => {
+test("a POST that the application answers with the request queue's status 425 runs once", async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)
   expect([await secondRequest(site.http, '/425', '--data', 'x'), runsOf('/425')]).toEqual(['425', 1])

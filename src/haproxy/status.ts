@@ -8,7 +8,7 @@ import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import type { HaproxyProblem } from './config/errors.ts'
 import { backendOf, serverLines } from './file/config-structure.ts'
-import { expectedAnswer, type MissingSetting, usesDoor } from './file/retries.ts'
+import { expectedAnswer, type MissingSetting, usesQueue } from './file/retries.ts'
 import {
   type GuardReport,
   type Liveness,
@@ -188,7 +188,7 @@ function poolInFile(
   const known = pools.get(pool)
   if (known !== undefined) return known
   const queued = queuedPools(config).find(({ name }) => name === pool)
-  const holdMs = queued !== undefined && usesDoor(loaded, queued.path) ? queued.waitMsMax : 0
+  const holdMs = queued !== undefined && usesQueue(loaded, queued.path) ? queued.waitMsMax : 0
   const found = { holdMs, expects: expectedAnswer(loaded, pool) }
   poolsInFile.set(loaded, { config, pools: pools.set(pool, found) })
   return found

@@ -9,7 +9,7 @@ import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, get, rig, web } from '../../test/support/index.ts'
 import { preview } from '../../test/support/preview.ts'
 import { systemClock } from '../base/index.ts'
-import { type BalancerConfig, chrootOf, doorPath, socketPaths } from './config/config.ts'
+import { type BalancerConfig, chrootOf, queuePath, socketPaths } from './config/config.ts'
 import { linkSyslog, makeDirectories } from './drivers/files.ts'
 import { findHaproxy, findMaster, findWorkerUser, showProcesses } from './drivers/haproxy-process.ts'
 import { haproxySpec } from './start.ts'
@@ -55,7 +55,7 @@ rootTest(
     expect(await workersOf(config)).toEqual([{ uid: 0, gid: 0, root: '/' }])
     const { pid } = (await master()) ?? {}
     const balancer = await start()
-    const oldWorker = askDoor(doorPath(config, 'web'))
+    const oldWorker = askQueue(queuePath(config, 'web'))
     await until(() => balancer.status().pools[0]?.waiting === 1)
     const { server } = await web('127.0.21.2')
     balancer.setServers([server])
@@ -73,9 +73,9 @@ rootTest(
 )
 
 /** Sends a request to the socket where requests wait, as HAProxy does. @returns the status */
-function askDoor(socketPath: string): Promise<number | undefined> {
+function askQueue(socketPath: string): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
-    const headers = { 'x-muster-door': '1' } // from another worker than the current one
+    const headers = { 'x-muster-queue': '1' } // from another worker than the current one
     const sent = request({ socketPath, headers }, ({ statusCode }) => resolve(statusCode))
     sent.once('error', reject).end()
   })
@@ -100,7 +100,7 @@ defaults
 listen web
   bind 127.0.21.1:${port}
 {{#each pools}}
-  server door unix@{{door}} backup
+  server muster_queue unix@{{queue}} backup
 {{#each slots}}
   server {{server}} {{address}} id {{id}} check{{disabledOption}}
 {{/each}}

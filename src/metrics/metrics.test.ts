@@ -94,7 +94,7 @@ async function totalsAfter(readings: number, ...answers: Partial<BackendTotals>[
 test('the counts of a server survive a reload, and neither the queue nor a free slot is a server', async () => {
   const { metrics, haproxy, next } = await start()
   const others = [
-    { server: 'door', address: 'unix', open: 5 },
+    { server: 'muster_queue', address: 'unix', open: 5 },
     { server: 'slot2', address: '10.0.0.8:3000', status: 'MAINT' },
   ]
   expect(await next({ requests: 5, answers: 5 }, ...others)).toMatchObject([{ requests: 5 }])

@@ -31,7 +31,7 @@ const IDLE_SECONDS = 5
 /** HAProxy lists about this many sessions a second. A longer list is asked for less often. */
 const SESSIONS_PER_SECOND = 500
 /** The server in which requests wait while a pool has no other. */
-const DOOR = 'door'
+const QUEUE = 'muster_queue'
 
 type OfServers = Pick<Sample, 'servers' | 'serverSpanMs' | 'isReloaded' | 'backups'>
 type Change = ServerCounters & { readonly pool: string }
@@ -87,7 +87,7 @@ export class ServerSampler {
       const earlier = isReloaded ? undefined : before.rows.get(nameOf(row))
       const change = changeSince(earlier, row)
       this.#isListOutdated ||= change.requests + change.answers > 0 || row.open !== earlier?.open
-      return pool === undefined || row.server === DOOR ? [] : { pool, ...change }
+      return pool === undefined || row.server === QUEUE ? [] : { pool, ...change }
     })
     await this.#listSessions(changes, nowMs, isReloaded)
     const used = changes.filter(change => !isFree(change))

@@ -17,7 +17,10 @@ export interface Change {
 /** The addresses of the servers that get new requests from a balancer. @throws if HAProxy does not answer */
 export async function inTrafficOn(balancer: Machine): Promise<string[]> {
   return parseStatistics(await askHaproxy(balancer, 'show stat web 4 -1'))
-    .filter(({ server, status, weight }) => server !== 'door' && status.startsWith('UP') && weight > 0)
+    .filter(
+      ({ server, status, weight }) =>
+        server !== 'muster_queue' && status.startsWith('UP') && weight > 0,
+    )
     .map(({ address = '' }) => address)
     .sort()
 }

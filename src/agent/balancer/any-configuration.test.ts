@@ -196,7 +196,7 @@ const BALANCE = ['leastconn', 'roundrobin', 'first', 'source', 'random(2)']
 function serversFor(pools: readonly string[], random: Random): WantedServer[] {
   return pools.flatMap(pool =>
     Array.from({ length: random.below(5) }, (_, at): WantedServer => {
-      const name = at === 0 ? 'door' : `n${at}`
+      const name = at === 0 ? 'muster_queue' : `n${at}`
       return {
         pool,
         name,

@@ -9,7 +9,7 @@ function poolWith(
   limits = new ConnectionLimits(),
 ) {
   const file = parseStructure(
-    `backend web\n${line}\nserver slot1 10.0.0.2:80\nserver door unix@/door maxconn 9`,
+    `backend web\n${line}\nserver slot1 10.0.0.2:80\nserver muster_queue unix@/queue maxconn 9`,
   )
   if (concurrency > 0) limits.concurrencies = new Map([['web', concurrency]])
   const settings = { web: { mode: 'http', max_connections } } as const

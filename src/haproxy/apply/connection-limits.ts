@@ -178,7 +178,7 @@ function serversToLimit(
   return loaded.flatMap(({ title, lines: ownLines, servers: all }) => {
     if (title.startsWith('defaults')) defaults = ownLines
     const lines = [...defaults, ...ownLines]
-    const servers = all.filter(({ name }) => name !== 'door')
+    const servers = all.filter(({ name }) => name !== 'muster_queue')
     const declared = settings[poolOf(nameIn(title))]?.max_connections
     const isOwn = (limit: number) => limit !== declared && limit !== HIGH_MAXCONN
     const hasOwnLimit =

@@ -235,7 +235,7 @@ export class Decisions {
     if (servers === undefined) return
     const staticServers = this.#layout.staticServers()
     const isAnyServing = [...servers].some(
-      // Ignore the door, the socket where requests wait for a server. It has no IP address.
+      // Ignore the queue, the socket where requests wait for a server. It has no IP address.
       ([key, { ip, admin, isUp }]) =>
         isIP(ip) !== 0 && !staticServers?.keys.has(key) && admin === 'ready' && isUp,
     )

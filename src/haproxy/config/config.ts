@@ -56,22 +56,22 @@ export function retriesOf({ retries, mode }: PoolSettings): number {
 /** Returns the values of `retry-on` for a backend whose requests may be repeated this often. */
 export function retryOnOf({ hold }: PoolSettings, repeatsMax: number): string {
   const afterDeath = repeatsMax === 0 ? '' : ' empty-response'
-  const afterWait = hold.time === 0 ? '' : ' 425' // the door's answer when a server is up again
+  const afterWait = hold.time === 0 ? '' : ' 425' // the request queue's answer when a server is up again
   return `conn-failure${afterDeath}${afterWait}`
 }
 
 /**
  * Under load, `leastconn` of HAProxy 3.2 sometimes overlooks a server that another thread is moving, and queues the
  * request. Only a server with a `maxconn` takes requests from the queue. Without one, about 1 of 2,000 got a 503.
- * The sum for 20,000 servers must stay below `ONLY_DOOR_CONNECTIONS`.
+ * The sum for 20,000 servers must stay below `ONLY_QUEUE_CONNECTIONS`.
  *
  * `slowstart` would lower any `maxconn` to 1 at first. So such a pool takes the less busy of two random servers.
  */
 export const HIGH_MAXCONN = 49_000
 
-/** The `maxconn` of the door. HAProxy adds it to `be_conn_free` only while no other server is up. */
-export const DOOR_MAXCONN = 2_000_000_000
-export const ONLY_DOOR_CONNECTIONS = DOOR_MAXCONN / 2
+/** The `maxconn` of the queue. HAProxy adds it to `be_conn_free` only while no other server is up. */
+export const QUEUE_MAXCONN = 2_000_000_000
+export const ONLY_QUEUE_CONNECTIONS = QUEUE_MAXCONN / 2
 /** HAProxy can repeat only requests below 15 KiB. This leaves 1 KiB for headers that it adds. */
 export const REPEATABLE_BYTES_MAX = 14 * 1024
 
@@ -122,12 +122,12 @@ export function speaksPlainHttp({ protocol, server_tls, send_proxy }: PoolSettin
   return protocol === 'h1' && server_tls === null && send_proxy === null
 }
 
-/** Returns the path of a pool's door. If it is too long, a hash replaces the pool's name. */
-export function doorPath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: string): string {
+/** Returns the path of a pool's queue. If it is too long, a hash replaces the pool's name. */
+export function queuePath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: string): string {
   const directory = workerSocketDirectory({ runDir })
-  const path = `${directory}/door.${pool}.sock`
+  const path = `${directory}/queue.${pool}.sock`
   const isShort = Buffer.byteLength(path) <= SOCKET_PATH_BYTES_MAX
-  return isShort ? path : `${directory}/door.${fnv1a(pool).toString(36)}`
+  return isShort ? path : `${directory}/queue.${fnv1a(pool).toString(36)}`
 }
 
 /** Returns for example `web.in` if there is also a pool `web`. HAProxy 3.3 refuses equal names. */

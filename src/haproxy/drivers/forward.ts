@@ -24,9 +24,9 @@ export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
 
 /**
  * HAProxy sends its worker's pid in this header to the `RequestQueue`, where requests wait for a server. In
- * an answer of the door, the header tells HAProxy to show its page for "not available".
+ * an answer of the queue, the header tells HAProxy to show its page for "not available".
  */
-export const WORKER_PID_HEADER = 'x-muster-door'
+export const WORKER_PID_HEADER = 'x-muster-queue'
 
 /** More than HAProxy accepts, so that only HAProxy's own limit counts. */
 export const HEADER_BYTES_MAX = 65_536

@@ -250,7 +250,7 @@ test('a request over the time or number limit gets a 503 with Retry-After and ke
 })
 
 test.each(['slots', 'named'] as const)(
-  'the door is nobody: template %s, also for the next agent, and for a member of its name',
+  'the queue is nobody: template %s, also for the next agent, and for a member of its name',
   async template => {
     const port = freshPort()
     const { start } = await rig({
@@ -258,7 +258,7 @@ test.each(['slots', 'named'] as const)(
       frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
     })
     const { server } = await ledgerServer('127.0.182.33')
-    const named = { ...server, name: 'door', host: 'door' }
+    const named = { ...server, name: 'muster_queue', host: 'muster_queue' }
     const serversOf = (balancer: Awaited<ReturnType<typeof start>>) =>
       balancer
         .status()
@@ -268,14 +268,14 @@ test.each(['slots', 'named'] as const)(
     const first = await start()
     expect(serversOf(first)).toEqual([])
     first.setServers([named])
-    await until(() => serversOf(first).join() === `door ${server.ip} ready`)
+    await until(() => serversOf(first).join() === `muster_queue ${server.ip} ready`)
     await first.whenIdle()
     expect(await ask({ host: IP, port })).toMatchObject({ status: 200 })
     const { reloads } = first.status()
     await first.stop({ keepHaproxy: true })
     const second = await start()
     await second.whenIdle()
-    expect(serversOf(second)).toEqual([`door ${server.ip} ready`])
+    expect(serversOf(second)).toEqual([`muster_queue ${server.ip} ready`])
     expect(second.status()).toMatchObject({ reloads: 0, problem: undefined })
     expect(reloads).toBe(template === 'slots' ? 0 : 1)
     expect(await ask({ host: IP, port })).toMatchObject({ status: 200 })
@@ -399,12 +399,12 @@ const servedAt = (...addresses: string[]): ServingPools => ({
   pools: new Map([['web', addresses]]),
 })
 
-async function doorFor(served: () => Promise<ServingPools>) {
-  const directory = await mkdtemp(join(tmpdir(), 'door-'))
-  const door = new RequestQueue({ clock: systemClock, log: silentLog, queryServingPools: served })
+async function queueFor(served: () => Promise<ServingPools>) {
+  const directory = await mkdtemp(join(tmpdir(), 'queue-'))
+  const queue = new RequestQueue({ clock: systemClock, log: silentLog, queryServingPools: served })
   endings.push(
     () => rm(directory, { recursive: true }),
-    () => door.stop(),
+    () => queue.stop(),
   )
   const forwardLimits = { connectMs: 250, answerMs: 5_000 }
   const pool: QueuedPool = {
@@ -416,12 +416,12 @@ async function doorFor(served: () => Promise<ServingPools>) {
     requestsMax: 10,
     forwardLimits,
   }
-  return { directory, door, pool }
+  return { directory, queue, pool }
 }
 
-test("the door's socket is private, and a stopping agent does not delete the next agent's socket", async () => {
-  const { directory, door, pool } = await doorFor(async () => NOTHING)
-  await door.setPools([pool])
+test("the request queue's socket is private, and a stopping agent does not delete the next agent's socket", async () => {
+  const { directory, queue, pool } = await queueFor(async () => NOTHING)
+  await queue.setPools([pool])
   expect(statSync(pool.path).mode & 0o777).toBe(0o600)
   const next = new RequestQueue({
     clock: systemClock,
@@ -429,7 +429,7 @@ test("the door's socket is private, and a stopping agent does not delete the nex
     queryServingPools: async () => servedAt(),
   })
   await next.setPools([pool])
-  await door.stop()
+  await queue.stop()
   expect(await ask({ socketPath: pool.path })).toMatchObject({ status: 425 })
   await next.stop()
   expect(readdirSync(directory)).toEqual([])
@@ -438,40 +438,40 @@ test("the door's socket is private, and a stopping agent does not delete the nex
 test('HAProxy is polled only while requests wait, and they go on waiting if it does not answer', async () => {
   let asked = 0
   let isServed = false
-  const { door, pool } = await doorFor(async () => {
+  const { queue, pool } = await queueFor(async () => {
     asked++
     if (!isServed) throw new Error('gone')
     return servedAt()
   })
-  await door.setPools([pool])
+  await queue.setPools([pool])
   const waiting = ask({ socketPath: pool.path })
   await until(() => asked >= 3)
   isServed = true
   expect(await waiting).toMatchObject({ status: 425 })
   const before = asked
   await new Promise(resolve => systemClock.after(100, () => resolve(undefined)))
-  expect([asked, door.countWaiting()]).toEqual([before, 0])
+  expect([asked, queue.countWaiting()]).toEqual([before, 0])
 })
 
 test('waiting requests return to HAProxy if their pool no longer holds requests', async () => {
-  const { door, pool } = await doorFor(async () => NOTHING)
-  await door.setPools([{ ...pool, name: 'x', path: '/nowhere/at/all.sock' }, pool])
+  const { queue, pool } = await queueFor(async () => NOTHING)
+  await queue.setPools([{ ...pool, name: 'x', path: '/nowhere/at/all.sock' }, pool])
   const waiting = ask({ socketPath: pool.path })
-  await until(() => door.countWaiting() === 1)
-  await door.setPools([])
+  await until(() => queue.countWaiting() === 1)
+  await queue.setPools([])
   expect(await waiting).toMatchObject({ status: 425 })
 })
 
 /**
- * The door with a simulated HAProxy worker. The current worker has the pid 7, all others are
+ * The queue with a simulated HAProxy worker. The current worker has the pid 7, all others are
  * old.
  */
 async function passing(addresses: () => readonly string[], more: Partial<QueuedPool> = {}) {
-  const { door, pool } = await doorFor(async () => servedAt(...addresses()))
-  await door.setPools([{ ...pool, ...more }])
-  const headers = { 'x-muster-door': '6', 'x-own': 'é', connection: 'keep-alive, x-hop', 'x-hop': '1' }
+  const { queue, pool } = await queueFor(async () => servedAt(...addresses()))
+  await queue.setPools([{ ...pool, ...more }])
+  const headers = { 'x-muster-queue': '6', 'x-own': 'é', connection: 'keep-alive, x-hop', 'x-hop': '1' }
   return {
-    door,
+    queue,
     from: (o: Asked) => ask({ socketPath: pool.path }, { ...o, headers: { ...headers, ...o.headers } }),
   }
 }
@@ -539,7 +539,7 @@ test("a silent server gives a 504, and a server's 425 becomes a 503", async () =
 
 test('requests of the current worker return to it, and those that cannot be forwarded get a 503', async () => {
   const { from } = await passing(() => ['127.0.196.39:9'])
-  expect(await from({ headers: { 'x-muster-door': '7' } })).toMatchObject({ status: 425 })
+  expect(await from({ headers: { 'x-muster-queue': '7' } })).toMatchObject({ status: 425 })
   expect(await from({ headers: { upgrade: 'websocket', connection: 'upgrade' } })).toMatchObject({
     status: 503,
   })
@@ -547,7 +547,7 @@ test('requests of the current worker return to it, and those that cannot be forw
   expect(await other.from({})).toMatchObject({ status: 503, retryAfter: '1' })
 })
 
-test("clients get the application's cookies, but not HAProxy's cookie for the door", async () => {
+test("clients get the application's cookies, but not HAProxy's cookie for the queue", async () => {
   const port = freshPort()
   const web = { ...PATIENT, sticky: 'cookie' as const, check: QUICK_CHECK }
   const frontends = frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } })

@@ -4,7 +4,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { type Clock, Listeners, type Log, messageOf, sleep, type Timer } from '../../base/index.ts'
 import {
   type BalancerConfig,
-  doorPath,
+  queuePath,
   REPEATABLE_BYTES_MAX,
   speaksPlainHttp,
   type WorkerUser,
@@ -40,7 +40,7 @@ export function queuedPools(config: BalancerConfig): QueuedPool[] {
       : undefined
     const answerMsMax = timeouts.server - HOLD_SPARE_MS
     const limits = { waitMsMax: hold.time, answerMsMax, requestsMax: hold.requests, forwardLimits }
-    return [{ name, path: doorPath(config, name), owner: config.workerUser, ...limits }]
+    return [{ name, path: queuePath(config, name), owner: config.workerUser, ...limits }]
   })
 }
 
@@ -122,7 +122,7 @@ interface HeldRequest {
  * new worker. If that server cannot be reached, the request continues to wait. If the server
  * closes the connection without an answer, a request with a safe method is repeated once.
  *
- * In HAProxy's file, the queue of a pool is a server with the name `door`.
+ * In HAProxy's file, the queue of a pool is a server with the name `muster_queue`.
  */
 export class RequestQueue {
   /** Get the pool of each request that begins to wait. */

@@ -1,7 +1,7 @@
 import {
-  DOOR_MAXCONN,
+  QUEUE_MAXCONN,
   HIGH_MAXCONN,
-  ONLY_DOOR_CONNECTIONS,
+  ONLY_QUEUE_CONNECTIONS,
   REPEATABLE_BYTES_MAX,
 } from '../config/config.ts'
 
@@ -24,18 +24,18 @@ import {
  * for this client. Reading them would take half of the processor time of each start, check and
  * reload.
  *
- * RequestQueue: the last server of each HTTP pool is a socket of the agent, called the door. Requests
- * wait there while no other server is up. When one is up again, the door answers 425, and
+ * The request queue: the last server of each HTTP pool is a socket of the agent. Requests
+ * wait there while no other server is up. When one is up again, the queue answers 425, and
  * HAProxy sends the request to that server.
- * - `non-stick` keeps the door out of stick tables.
+ * - `non-stick` keeps the queue out of stick tables.
  * - HAProxy can repeat only requests that are completely in its buffer, so it reads small ones first.
  * - A larger request, or one of unknown length, waits in HAProxy before it is read (`muster_wait`).
- * - If HAProxy cannot repeat the request, the client gets a 503 instead of the door's 425.
+ * - If HAProxy cannot repeat the request, the client gets a 503 instead of the request queue's 425.
  * - `abortonclose` ends the wait when the client closes the connection. It is in `defaults`,
  *   because frontends need it, too.
- * - `x-muster-door` has the worker's pid, so that the door recognizes requests of old workers.
- *   The door forwards these requests itself, because old workers do not know new servers.
- * - Clients must not stick to the door, so its sticky cookie is removed. HAProxy cannot delete
+ * - `x-muster-queue` has the worker's pid, so that the queue recognizes requests of old workers.
+ *   The queue forwards these requests itself, because old workers do not know new servers.
+ * - Clients must not stick to the queue, so its sticky cookie is removed. HAProxy cannot delete
  *   one of several `set-cookie` headers. If there are others, it empties the sticky one.
  */
 const HEAD = `# Written by Muster from its template. Changes made here are lost.
@@ -276,23 +276,23 @@ const REQUEST_RULES = `
 {{/if}}`
 
 /** `nbsrv` comes first, because `be_conn_free` walks through all servers that have a `maxconn`. */
-const ONLY_DOOR_IS_UP = `{ nbsrv le 1 } { be_conn_free ge ${ONLY_DOOR_CONNECTIONS} }`
+const ONLY_QUEUE_IS_UP = `{ nbsrv le 1 } { be_conn_free ge ${ONLY_QUEUE_CONNECTIONS} }`
 
 const WAIT_RULES = `
-{{#if door}}
-    http-request lua.muster_wait {{holdMs}} if muster.upload ${ONLY_DOOR_IS_UP}
-    http-request return status 503 default-errorfiles if muster.upload ${ONLY_DOOR_IS_UP}
-    http-request set-header x-muster-door %pid if ${ONLY_DOOR_IS_UP}
-    http-response return status 503 default-errorfiles if { srv_name door } { res.hdr(x-muster-door) -m found }
+{{#if queue}}
+    http-request lua.muster_wait {{holdMs}} if muster.upload ${ONLY_QUEUE_IS_UP}
+    http-request return status 503 default-errorfiles if muster.upload ${ONLY_QUEUE_IS_UP}
+    http-request set-header x-muster-queue %pid if ${ONLY_QUEUE_IS_UP}
+    http-response return status 503 default-errorfiles if { srv_name muster_queue } { res.hdr(x-muster-queue) -m found }
 {{#if sticky}}
-    http-after-response del-header set-cookie if { srv_name door } { res.fhdr_cnt(set-cookie) eq 1 } { res.fhdr(set-cookie) -m beg {{cookieName}}= }
-    http-after-response replace-header set-cookie ^{{cookieName}}=.* %[var(txn.nothing)] if { srv_name door }
+    http-after-response del-header set-cookie if { srv_name muster_queue } { res.fhdr_cnt(set-cookie) eq 1 } { res.fhdr(set-cookie) -m beg {{cookieName}}= }
+    http-after-response replace-header set-cookie ^{{cookieName}}=.* %[var(txn.nothing)] if { srv_name muster_queue }
 {{/if}}
 {{/if}}`
 
-const DOOR_SERVER = `
-{{#if door}}
-    server door unix@{{door}} id 99 maxconn ${DOOR_MAXCONN} backup non-stick
+const QUEUE_SERVER = `
+{{#if queue}}
+    server muster_queue unix@{{queue}} id 99 maxconn ${QUEUE_MAXCONN} backup non-stick
 {{/if}}`
 
 /**
@@ -391,12 +391,12 @@ function templateOf(list: 'slots' | 'servers'): string {
 backend {{name}}${BACKEND}${REPEATABLE}${STICK_TABLE}${CHECKS}${keepalive(2)}${REQUEST_RULES}${WAIT_RULES}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}} tcp-ut 3s${options}
-{{/each}}${DOOR_SERVER}
+{{/each}}${QUEUE_SERVER}
 
 backend {{name}}.unsafe${BACKEND}${UNSAFE}${keepalive(3)}${REQUEST_RULES}${WAIT_RULES}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}}{{../serverOptions}} track {{../name}}/{{server}} weight {{weight}}
-{{/each}}${DOOR_SERVER}
+{{/each}}${QUEUE_SERVER}
 
 {{/unless}}
 {{/each}}

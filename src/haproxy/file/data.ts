@@ -9,7 +9,7 @@ import {
   dashboardOrigin,
   dashboardPath,
   checkTimeoutOf,
-  doorPath,
+  queuePath,
   EXTRA,
   fnv1a,
   frontendNameOf,
@@ -265,7 +265,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     watchLinesUnsafe: watchLines(unsafeAttempts),
     h2: pool.protocol === 'h2',
     /** The unix socket where requests wait while no server is up. Null if they do not wait. */
-    door: hold.time === 0 ? null : doorPath(config, name),
+    queue: hold.time === 0 ? null : queuePath(config, name),
     holdMs: hold.time,
     slowStartMs: pool.slow_start || null,
     timeoutConnectMs: timeouts.connect,
@@ -353,7 +353,7 @@ function uniqueName(server: TemplateServer, taken: Set<string>, staticServers?: 
 }
 
 function namedServers(servers: readonly TemplateServer[], staticServers?: StaticServers): ServerData[] {
-  const taken = new Set(['door']) // the built-in templates have a server `door`
+  const taken = new Set(['muster_queue']) // the built-in templates have a server `muster_queue`
   const ids = new Set(staticServers?.ids)
   return servers.map(server => {
     const unique = uniqueName(server, taken, staticServers)

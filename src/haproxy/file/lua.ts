@@ -1,4 +1,4 @@
-import { type BalancerConfig, luaPath, ONLY_DOOR_CONNECTIONS } from '../config/config.ts'
+import { type BalancerConfig, luaPath, ONLY_QUEUE_CONNECTIONS } from '../config/config.ts'
 
 /** Returns the lines of the section `global` that load Muster's Lua script. */
 export function luaLines(config: BalancerConfig): string[] {
@@ -19,7 +19,7 @@ export function luaLines(config: BalancerConfig): string[] {
 export function watchLines(repeatsMax: number): string[] {
   const forEachAttempt = [
     'tcp-response inspect-delay 24d', // no limit of its own: `timeout server` ends the wait
-    'tcp-response content accept if { srv_name door }',
+    'tcp-response content accept if { srv_name muster_queue }',
   ]
   const watch = `tcp-response content lua.muster_watch ${repeatsMax}`
   if (repeatsMax === 0) return [...forEachAttempt, watch]
@@ -98,7 +98,7 @@ end
 local function watch(txn, repeats_max)
   local url = txn:get_var('txn.muster_url')
   local status = txn.f:status()
-  if status == 425 then return answer(txn, 425, 'Too early.') end -- HAProxy would take it for the door's
+  if status == 425 then return answer(txn, 425, 'Too early.') end -- HAProxy would take it for the request queue's
   if status then return url and clear_suspect(txn, url) end
   local since_ms = txn:get_var('txn.muster_since')
   local is_upload = txn:get_var('txn.muster_upload')
@@ -136,7 +136,7 @@ local function wait(txn, wait_ms)
   local until_ms = now_ms() + wait_ms
   local starting = 'proc.muster_starting.' .. txn.f:be_name():match('^[^.]+'):gsub('%W', '_')
   local function may_wait() return now_ms() < until_ms or txn.f:date() < (txn:get_var(starting) or 0) end
-  while txn.f:be_conn_free() >= ${ONLY_DOOR_CONNECTIONS} and may_wait() do core.msleep(50) end
+  while txn.f:be_conn_free() >= ${ONLY_QUEUE_CONNECTIONS} and may_wait() do core.msleep(50) end
 end
 
 -- Runs before each attempt of a request in \`POOL.unsafe\`, and gives no value. \`leastconn\` prefers dead servers, so
@@ -144,7 +144,7 @@ end
 local function attempt(txn)
   local last, failures = txn:get_var('txn.muster_server'), txn:get_var('txn.muster_failures') or 0
   txn:set_var('txn.muster_server', txn.f:srv_name())
-  if last == nil or last == 'door' then return end
+  if last == nil or last == 'muster_queue' then return end
   txn:set_var('txn.muster_failures', failures + 1)
   if failures + 1 < FAILURES_MAX + (txn:get_var('txn.muster_sent') or 0) then return end
   local pool = core.backends[txn.f:be_name():match('^[^.]+')]

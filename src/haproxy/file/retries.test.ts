@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { parseStructure } from './config-structure.ts'
-import { expectedAnswer, missingSettings, usesDoor } from './retries.ts'
+import { expectedAnswer, missingSettings, usesQueue } from './retries.ts'
 
 const site = (mode: string, server: string) =>
   parseStructure(
@@ -30,21 +30,20 @@ test('there is no HTTP advice for TCP backends, and no advice for servers with `
 
 test("HAProxy's file tells which answer a check expects, and whether requests can wait", () => {
   const file = parseStructure(
-    'defaults\n  option tcp-check\n  tcp-check expect string role:master\nfrontend web\nbackend web from x\n  server door unix@/run/web.sock backup\n',
+    'defaults\n  option tcp-check\n  tcp-check expect string role:master\nfrontend web\nbackend web from x\n  server muster_queue unix@/run/web.sock backup\n',
   )
   expect([expectedAnswer(file, 'web'), expectedAnswer(file, 'api')]).toEqual([
     'string role:master',
     undefined,
   ])
-  expect([usesDoor(file, '/run/web.sock'), usesDoor(site('http', 'check'), '/run/web.sock')]).toEqual([
-    true,
-    false,
-  ])
+  expect([usesQueue(file, '/run/web.sock'), usesQueue(site('http', 'check'), '/run/web.sock')]).toEqual(
+    [true, false],
+  )
 })
 
 test('the advice for a template says what to write if HAProxy cannot reach the socket where requests wait', () => {
   const adviceFor = (global: string) => {
-    const file = `global\n  ${global}\nbackend web\n  server door unix@/run/muster/haproxy/door.web.sock backup\n`
+    const file = `global\n  ${global}\nbackend web\n  server muster_queue unix@/run/muster/haproxy/queue.web.sock backup\n`
     return missingSettings(parseStructure(file), CONFIG).map(({ setting }) => setting)
   }
   expect(adviceFor('chroot /var/lib/haproxy\n  user nobody')).toEqual([

@@ -49,13 +49,13 @@ export function missingSettings(
   if (unchecked.length > 0) missing.push({ setting: 'check', servers: unchecked })
   if (isMissingInAny(frontends, /^option idle-close-on-response$/))
     missing.push({ setting: 'option idle-close-on-response' })
-  return usesDoor(structure, workerSocketDirectory(config))
-    ? [...missing, ...missingForDoor(structure, chrootOf(config))]
+  return usesQueue(structure, workerSocketDirectory(config))
+    ? [...missing, ...missingForQueue(structure, chrootOf(config))]
     : missing
 }
 
-/** Finds lines of `global` that keep HAProxy's workers from the door, the agent's socket. */
-function missingForDoor(structure: Structure, chroot: string): MissingSetting[] {
+/** Finds lines of `global` that keep HAProxy's workers from the queue, the agent's socket. */
+function missingForQueue(structure: Structure, chroot: string): MissingSetting[] {
   const lines = structure.find(({ title }) => title === 'global')?.lines ?? []
   const valueOf = (keyword: string) =>
     lines.find(line => line.startsWith(`${keyword} `))?.slice(keyword.length + 1)
@@ -92,8 +92,8 @@ export function logsToStdout(structure: Structure): boolean {
   return structure.some(({ lines }) => lines.some(line => line.startsWith('log stdout ')))
 }
 
-/** Tells whether requests wait at the agent's socket `path` (the door) while no server is up. */
-export function usesDoor(structure: Structure, path: string): boolean {
+/** Tells whether requests wait at the agent's socket `path` (the request queue) while no server is up. */
+export function usesQueue(structure: Structure, path: string): boolean {
   return structure.some(({ servers, conditionalServers }) =>
     [...servers, ...conditionalServers].some(({ rest }) => rest.includes(path)),
   )

@@ -221,7 +221,7 @@ test("a TCP pool forwards bytes and sends the client's address by the PROXY prot
   })
   const text = readFileSync(configPath, 'utf8')
   expect(text).not.toContain('pg.unsafe')
-  expect(text).not.toContain('server door')
+  expect(text).not.toContain('server muster_queue')
   const heard = await new Promise<string>((resolve, reject) => {
     const socket = connect(port, SITE, () =>
       socket.write('PROXY TCP4 203.0.113.9 203.0.113.1 5555 80\r\nhello'),

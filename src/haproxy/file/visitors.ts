@@ -91,7 +91,7 @@ const PROXY_HEADERS = [
   'front-end-https',
 ].map(pattern => pattern.replaceAll('-', '[-_.]'))
 /** Nobody may pass these on. CGI turns `Proxy` into `HTTP_PROXY` (httpoxy). The id is set again later. */
-const FORBIDDEN_HEADERS = ['proxy', 'x-muster-door', 'x[-_.]request[-_.]id']
+const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
 /** Muster looks for the visitor behind this many trusted proxies. */
 const PROXIES_MAX = 3
 

@@ -133,10 +133,10 @@ async function startAgent(
   services: ServiceSpec[],
 ): Promise<{ process: ChildProcess; output: () => string }> {
   const base = new URL('../../base/index.ts', import.meta.url)
-  const door = new URL('../index.ts', import.meta.url)
+  const entry = new URL('../index.ts', import.meta.url)
   const code = `
     import { seededRandom, silentLog, systemClock } from ${JSON.stringify(base)}
-    import { startSupervisor } from ${JSON.stringify(door)}
+    import { startSupervisor } from ${JSON.stringify(entry)}
     const deps = { clock: systemClock, random: seededRandom(1), log: silentLog }
     const supervisor = await startSupervisor(${JSON.stringify(config())}, deps)
     supervisor.onOutput('configuration', line => process.stdout.write(line + '\\n'))
