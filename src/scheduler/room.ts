@@ -83,7 +83,7 @@ interface ImageDeps {
 }
 
 /** Keeps the image of one service on this host, so that healing needs no registry. */
-export class ImageKeeper {
+export class ImagePuller {
   readonly image: string | undefined
   /** Undefined until the first pull has ended. */
   hasImage: boolean | undefined

@@ -13,7 +13,7 @@ import { DeployNumbers } from './deploy-numbers.ts'
 import type { SavedService } from './saved-state.ts'
 import type { KnownDrains } from './known-drains.ts'
 import { ReplicaStates } from './replica-states.ts'
-import { type HostMemory, ImageKeeper, replicaBytesOf, roomFor } from './room.ts'
+import { type HostMemory, ImagePuller, replicaBytesOf, roomFor } from './room.ts'
 
 export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['scale']> }
 
@@ -55,7 +55,7 @@ export class ScaledService {
   readonly deploys: DeployNumbers
   readonly #deps: ServiceDeps
   readonly #states: ReplicaStates
-  #image: ImageKeeper
+  #image: ImagePuller
   #lastFailure: string | undefined
   /** The replica that `#lastFailure` is about. */
   #failedName: string | undefined
@@ -66,7 +66,7 @@ export class ScaledService {
     this.deploys = new DeployNumbers(saved, deps.clock.wallMs())
     this.#deps = deps
     this.#states = new ReplicaStates(deps)
-    this.#image = new ImageKeeper(template, deps)
+    this.#image = new ImagePuller(template, deps)
   }
 
   get name(): string {
@@ -101,7 +101,7 @@ export class ScaledService {
     this.template = template
     if (template.image === this.#image.image) return
     this.#image.stop()
-    this.#image = new ImageKeeper(template, this.#deps)
+    this.#image = new ImagePuller(template, this.#deps)
   }
 
   instances(): ServiceStatus[] {

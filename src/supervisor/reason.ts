@@ -12,11 +12,11 @@ type Cause =
   | { readonly code: 'asked-to-stop' }
   /** The instance is not well, so a new one takes its place. */
   | { readonly code: 'being-replaced'; readonly cause: ReplaceCause }
-  /** The main process ended. `status` is undefined if an earlier agent started the process without a keeper, or if the keeper was killed. */
+  /** The main process ended. `status` is undefined if an earlier agent started the process without a shim, or if the shim was killed. */
   | {
       readonly code: 'exited'
       readonly status: number | undefined
-      /** A signal that a keeper tells with the same status. */
+      /** A signal that a shim tells with the same status. */
       readonly orSignal?: string
       /** Processes that the command has left in the background. They were killed. */
       readonly background?: readonly number[]

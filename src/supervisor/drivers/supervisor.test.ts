@@ -481,11 +481,11 @@ test.for([
   [3, 'under the next agent', 'backoff'],
 ] as const)('a job that ends with status %i %s is in the state %s', async ([status, when, state]) => {
   const first = await supervise(waitingJob())
-  const keeper = readProcess(first.services()[0]?.pid as number)?.parent as number
+  const shim = readProcess(first.services()[0]?.pid as number)?.parent as number
   await first.detach()
   const end = () => writeFileSync(join(directory, 'status'), String(status))
   if (when === 'after its record was lost') rmSync(join(stateDir(), 'web.json'))
-  if (when === 'between two agents') await Promise.resolve(end()).then(() => gone(keeper))
+  if (when === 'between two agents') await Promise.resolve(end()).then(() => gone(shim))
   const next = await supervise(waitingJob())
   end()
   const last = await reached(next, service => ['ended', 'backoff'].includes(service.state))
@@ -493,37 +493,37 @@ test.for([
   expect(readFileSync(join(directory, 'notes'), 'utf8')).toBe('ran\n')
 })
 
-test('a job whose keeper was killed runs on, and is not repeated on a guess', async () => {
+test('a job whose shim was killed runs on, and is not repeated on a guess', async () => {
   const supervisor = await supervise(waitingJob())
-  const keeper = readProcess(supervisor.services()[0]?.pid as number)?.parent as number
-  expect(keeper).not.toBe(process.pid)
-  process.kill(keeper, 'SIGKILL')
-  await gone(keeper)
+  const shim = readProcess(supervisor.services()[0]?.pid as number)?.parent as number
+  expect(shim).not.toBe(process.pid)
+  process.kill(shim, 'SIGKILL')
+  await gone(shim)
   writeFileSync(join(directory, 'status'), '0')
   const { failure } = await reached(supervisor, ({ state }) => state === 'ended')
   expect(failure?.reason).toEqual({ code: 'exited', status: undefined })
 })
 
-test('a keeper outlives the signals that are meant for its service, which ignores none of them', async () => {
+test('a shim outlives the signals that are meant for its service, which ignores none of them', async () => {
   const supervisor = await supervise(waitingJob())
   const pid = supervisor.services()[0]?.pid as number
-  const keeper = readProcess(pid)?.parent as number
+  const shim = readProcess(pid)?.parent as number
   expect(readFileSync(`/proc/${pid}/status`, 'utf8')).toMatch(/^SigIgn:\s\w*0{7}$/m)
   for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2', 'SIGTERM'])
-    process.kill(keeper, signal)
+    process.kill(shim, signal)
   writeFileSync(join(directory, 'status'), '3')
   const last = await reached(supervisor, ({ state }) => ['ended', 'backoff'].includes(state))
   expect(last).toMatchObject({ state: 'backoff', reason: { status: 3 } })
 })
 
-test('a worker whose keeper was killed is restarted, if a success would not end it either', async () => {
+test('a worker whose shim was killed is restarted, if a success would not end it either', async () => {
   const supervisor = await supervise({
     ...waitingJob(),
     restart: { ...restarts(30_000), stop_on: [78] },
   })
-  const keeper = readProcess(supervisor.services()[0]?.pid as number)?.parent as number
-  process.kill(keeper, 'SIGKILL')
-  await gone(keeper)
+  const shim = readProcess(supervisor.services()[0]?.pid as number)?.parent as number
+  process.kill(shim, 'SIGKILL')
+  await gone(shim)
   writeFileSync(join(directory, 'status'), '1')
   const last = await reached(supervisor, ({ state }) => ['ended', 'backoff'].includes(state))
   expect(last.state).toBe('backoff')

@@ -29,7 +29,7 @@ import { needsStatus } from '../../ends.ts'
 import { LaunchError } from '../../errors.ts'
 import { argvOf, type ServiceSpec } from '../../spec.ts'
 import { commandFor } from './command.ts'
-import { keeperCommand, startKept } from './keeper.ts'
+import { shimCommand, startUnderShim } from './shim.ts'
 
 export interface ServicePaths {
   readonly record: string
@@ -42,17 +42,17 @@ export interface ServicePaths {
   readonly fifo: string
   /** The file behind the file descriptor `ready.fd`. */
   readonly ready: string
-  /** The file into which a keeper writes the exit status. */
+  /** The file into which a shim writes the exit status. */
   readonly status: string
   /** The engine's time of the last line from a container. Written before a container starts. */
   readonly engineTime: string
 }
 
 interface Launched {
-  /** The keeper, or else the process itself. */
+  /** The shim, or else the process itself. */
   readonly child: ChildProcess
   readonly identity: ProcessIdentity
-  readonly keeper?: ProcessIdentity
+  readonly shim?: ProcessIdentity
 }
 
 /** Maximum wait for the lock. Killed children of the last run may still hold it. */
@@ -77,9 +77,9 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
   }
   try {
     const { file, args, options, uid } = commandFor(spec)
-    const hasKeeper = needsStatus(spec.restart)
+    const hasShim = needsStatus(spec.restart)
     // A shell before the script would only say "not found". A name without a slash is looked up in PATH.
-    const isBehindShell = (hasKeeper || spec.ignore_sigpipe === true) && argvOf(spec)[0].includes('/')
+    const isBehindShell = (hasShim || spec.ignore_sigpipe === true) && argvOf(spec)[0].includes('/')
     const problem = isBehindShell ? await interpreterProblem(spec) : undefined
     if (problem !== undefined) throw new Error(problem)
     await makeFifo(paths.fifo)
@@ -91,11 +91,11 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     // HAProxy clears O_APPEND, and would write over the oldest lines. A written byte puts it at the end.
     if (spec.stdoutLog !== undefined) writeSync(stdout, '\n')
     const fifo = open(paths.fifo, 'r+') // opening it only for writing would wait for a reader
-    if (hasKeeper) writeFileSync(paths.status, '', { mode: 0o600 })
+    if (hasShim) writeFileSync(paths.status, '', { mode: 0o600 })
     const stdio: (number | 'ignore' | 'pipe')[] = [
       'ignore',
       stdout,
-      hasKeeper ? 'pipe' : log,
+      hasShim ? 'pipe' : log,
       fifo,
       lock.fd,
     ]
@@ -103,11 +103,7 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     while (fd !== undefined && stdio.length < fd) stdio.push('ignore')
     // The FIFO and the lock can have any number.
     if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
-    const [program = file, ...words] = [
-      ...(hasKeeper ? keeperCommand(paths.status) : []),
-      file,
-      ...args,
-    ]
+    const [program = file, ...words] = [...(hasShim ? shimCommand(paths.status) : []), file, ...args]
     const child = spawn(program, words, { ...options, stdio })
     if (child.pid === undefined) throw (await once(child, 'error'))[0] // `spawn` has failed
     const stat = readProcess(child.pid) // a process that has died is still a zombie here
@@ -116,8 +112,8 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
       throw new Error('cannot read its state in /proc')
     }
     const identity = { pid: stat.pid, startTime: stat.startTime, bootId: bootId() }
-    return hasKeeper
-      ? { child, identity: await startKept(child), keeper: identity }
+    return hasShim
+      ? { child, identity: await startUnderShim(child), shim: identity }
       : { child, identity }
   } catch (cause) {
     if (cause instanceof LaunchError) throw cause

@@ -31,7 +31,7 @@ import type { Owner, ServiceSpec } from '../../spec.ts'
 import { runBefore } from './before.ts'
 import { DeathWatch } from './death-watch.ts'
 import { runFinish } from './finish.ts'
-import { keptReason, takeStatus } from './keeper.ts'
+import { reasonFromShim, takeStatus } from './shim.ts'
 import { launch, type ServicePaths, stdoutPath } from './launch.ts'
 import { LogTail } from '../../../logs/index.ts'
 import { outdatedSpecOf, type ProcessRecord, readRecord, RecordFile, recordOf } from './record.ts'
@@ -82,7 +82,7 @@ export class ProcessRuntime implements Runtime {
 
   async find(): Promise<FoundInstance | undefined> {
     const record = this.#recordFile.read()
-    if (record !== undefined && (isAlive(record) || isAlive(record.keeper ?? record)))
+    if (record !== undefined && (isAlive(record) || isAlive(record.shim ?? record)))
       return this.#adopt(record)
     if (record !== undefined)
       this.#deps.log.info({ pid: record.pid }, 'a service ended while no agent ran')
@@ -102,12 +102,12 @@ export class ProcessRuntime implements Runtime {
     this.#killLeftovers()
     if (spec.before !== undefined)
       await runBefore(spec, this.#paths, this.#deps.clock, signal).finally(() => this.#tail.finish())
-    const { child, identity, keeper } = await launch(spec, this.#paths, this.#deps.clock)
+    const { child, identity, shim } = await launch(spec, this.#paths, this.#deps.clock)
     this.#child = child
     this.#stopSignal = undefined
-    this.#process = { ...recordOf(spec, identity), keeper }
+    this.#process = { ...recordOf(spec, identity), shim }
     child.once('exit', (status, signal) => {
-      if (keeper !== undefined) this.#onKeeperEnd(identity, status ?? undefined)
+      if (shim !== undefined) this.#onShimEnd(identity, status ?? undefined)
       else if (signal === null) this.#onExit({ code: 'exited', status: status ?? undefined })
       else this.#onExit({ code: 'killed', signal })
     })
@@ -128,7 +128,7 @@ export class ProcessRuntime implements Runtime {
   signal(signal: NodeJS.Signals, to: 'main' | 'all'): boolean {
     if (this.#process === undefined) return false
     // The next agent must not take the status after a stop for the end of a job.
-    if (this.#process.keeper !== undefined) takeStatus(this.#paths.status)
+    if (this.#process.shim !== undefined) takeStatus(this.#paths.status)
     this.#stopSignal = new StopSignal(this.#process, signal, to)
     return this.#stopSignal.send()
   }
@@ -179,26 +179,26 @@ export class ProcessRuntime implements Runtime {
       .flatMap(pid => readProcess(pid) ?? [])
       .filter(({ pid, session }) => session === pid)
     const first = leaders.find(({ parent }) => leaders.every(({ pid }) => pid !== parent))
-    const kept = leaders.find(({ parent }) => needsStatus(this.#spec.restart) && parent === first?.pid)
-    const [main, keeper] = [kept ?? first, kept && first].map(found => found && identify(found.pid))
-    return main && { ...recordOf(this.#spec, main), keeper }
+    const child = leaders.find(({ parent }) => needsStatus(this.#spec.restart) && parent === first?.pid)
+    const [main, shim] = [child ?? first, child && first].map(found => found && identify(found.pid))
+    return main && { ...recordOf(this.#spec, main), shim }
   }
 
-  /** Returns how a process has ended while no agent ran, if its keeper has noted that. */
+  /** Returns how a process has ended while no agent ran, if its shim has noted that. */
   #missedEndOf(record: ProcessRecord): ServiceReason | undefined {
     const status = takeStatus(this.#paths.status)
-    const isCurrent = record.keeper?.bootId === bootId() && record.mustRestart !== true
+    const isCurrent = record.shim?.bootId === bootId() && record.mustRestart !== true
     if (status === undefined || !isCurrent || outdatedSpecOf(this.#spec, record)) return undefined
-    return keptReason(status, this.#spec)
+    return reasonFromShim(status, this.#spec)
   }
 
   #adopt(record: ProcessRecord): FoundInstance {
     this.#deps.log.info({ pid: record.pid }, 'adopted a running service')
     this.#process = record
-    if (record.keeper === undefined) this.#watchWithoutStatus(record)
+    if (record.shim === undefined) this.#watchWithoutStatus(record)
     else {
-      const onDeath = () => this.#onKeeperEnd(record, undefined)
-      this.#watch = new DeathWatch(record.keeper, this.#paths.fifo, this.#deps.clock, onDeath)
+      const onDeath = () => this.#onShimEnd(record, undefined)
+      this.#watch = new DeathWatch(record.shim, this.#paths.fifo, this.#deps.clock, onDeath)
     }
     const outdatedSpec = outdatedSpecOf(this.#spec, record)
     const { ready: wasReady, port, mustRestart = false } = record
@@ -211,11 +211,11 @@ export class ProcessRuntime implements Runtime {
     this.#watch = new DeathWatch(identity, this.#paths.fifo, this.#deps.clock, onDeath)
   }
 
-  /** @param keeperStatus repeats the status of the process. Undefined if the keeper was adopted or killed */
-  #onKeeperEnd(identity: ProcessIdentity, keeperStatus: number | undefined): void {
-    const status = takeStatus(this.#paths.status) ?? keeperStatus
+  /** @param shimStatus repeats the status of the process. Undefined if the shim was adopted or killed */
+  #onShimEnd(identity: ProcessIdentity, shimStatus: number | undefined): void {
+    const status = takeStatus(this.#paths.status) ?? shimStatus
     if (isAlive(identity)) this.#watchWithoutStatus(identity)
-    else this.#onExit(keptReason(status, this.#spec, this.#stopSignal !== undefined))
+    else this.#onExit(reasonFromShim(status, this.#spec, this.#stopSignal !== undefined))
   }
 
   /** A shell or `npm start` dies of the stop signal. The application behind it gets the rest of `stop.timeout`. */

@@ -38,7 +38,7 @@ export interface ProcessRecord extends ProcessIdentity {
   /** True if an operator has asked for a new instance. */
   readonly mustRestart?: boolean
   /** The parent that keeps the exit status. */
-  readonly keeper?: ProcessIdentity | undefined
+  readonly shim?: ProcessIdentity | undefined
   /** The process is the main process of a container. */
   readonly isContainer?: boolean
   /** With these two, the next agent adopts a container also while the engine does not answer. */
@@ -186,7 +186,7 @@ export function parseRecord(text: string): ProcessRecord | undefined {
     port: typeof port === 'number' ? port : undefined,
     registeredPort: typeof registeredPort === 'number' ? registeredPort : undefined,
     mustRestart: mustRestart === true,
-    keeper: isIdentity(record.keeper) ? record.keeper : undefined,
+    shim: isIdentity(record.shim) ? record.shim : undefined,
     isContainer: isContainer === true,
     containerId: typeof containerId === 'string' ? containerId : undefined,
     containerIp: typeof containerIp === 'string' ? containerIp : undefined,

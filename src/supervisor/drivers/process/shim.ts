@@ -1,7 +1,7 @@
 /**
  * Linux tells an exit status only to the parent, and the agent may be gone by then. So a service whose restart
- * depends on its status has a keeper: a shell that is its parent, and writes the status into a file. The
- * service has its own session, so no signal for its group reaches the keeper.
+ * depends on its status has a shim: a shell that is its parent, and writes the status into a file. The
+ * service has its own session, so no signal for its group reaches the shim.
  */
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,23 +14,23 @@ import type { ServiceReason } from '../../reason.ts'
 import type { ServiceSpec } from '../../spec.ts'
 
 /**
- * `pkill -f app` also finds the keeper, because its command line contains the service's command.
- * So the keeper catches these signals. It must not ignore them, because the service would inherit that.
+ * `pkill -f app` also finds the shim, because its command line contains the service's command.
+ * So the shim catches these signals. It must not ignore them, because the service would inherit that.
  */
 const SURVIVE = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
 /** The shell's own messages, such as "Killed", stay out of the log. The shell writes only into a file that exists. */
-const KEEP = `${SURVIVE}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
+const SHIM = `${SURVIVE}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
 /** The child sends its pid, and runs the program when the agent has answered. So the agent sees even a short run. */
 const GREET = 'echo $$ >&0 && (read -r go) && exec "$@" </dev/null'
 
-/** Returns the beginning of a command that runs the rest of it under a keeper. Its file descriptor 2 must be a socket. */
-export function keeperCommand(statusPath: string): string[] {
-  return ['/bin/sh', '-c', KEEP, statusPath, systemProgram('setsid'), '/bin/sh', '-c', GREET, 'muster']
+/** Returns the beginning of a command that runs the rest of it under a shim. Its file descriptor 2 must be a socket. */
+export function shimCommand(statusPath: string): string[] {
+  return ['/bin/sh', '-c', SHIM, statusPath, systemProgram('setsid'), '/bin/sh', '-c', GREET, 'muster']
 }
 
-/** Lets the keeper's child run the program. @throws if that fails. Then the program does not run */
-export async function startKept(keeper: ChildProcess): Promise<ProcessIdentity> {
-  const socket = keeper.stderr as Socket
+/** Lets the shim's child run the program. @throws if that fails. Then the program does not run */
+export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentity> {
+  const socket = shim.stderr as Socket
   const greeting = await new Promise<unknown>(resolve => {
     socket.once('data', resolve).once('close', resolve).on('error', resolve).resume()
   })
@@ -40,11 +40,11 @@ export async function startKept(keeper: ChildProcess): Promise<ProcessIdentity> 
     return identity
   }
   socket.destroy()
-  if (keeper.exitCode === null && keeper.signalCode === null) await once(keeper, 'exit')
+  if (shim.exitCode === null && shim.signalCode === null) await once(shim, 'exit')
   throw new Error('setsid has failed. It is in the package util-linux')
 }
 
-/** Reads and deletes the keeper's file. @returns undefined if it has no status */
+/** Reads and deletes the shim's file. @returns undefined if it has no status */
 export function takeStatus(path: string): number | undefined {
   try {
     const text = readFileSync(path, 'utf8')
@@ -60,7 +60,7 @@ export function takeStatus(path: string): number | undefined {
  * If the settings list one of the two, that one counts. Otherwise the end counts as a failure.
  * @param wasSignalled true if the agent has told the process to stop
  */
-export function keptReason(
+export function reasonFromShim(
   status: number | undefined,
   { restart }: ServiceSpec,
   wasSignalled = false,
