@@ -73,7 +73,7 @@ export class ScaledRestarts {
     const own = scheduler.shareOf(service)
     const instances = supervisor
       .replicasOf(service)
-      .filter(({ patience }) => patience?.aborted !== false)
+      .filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
     const isSettled = instances.every(status => status.state === 'ready' && !status.difference)
     if (own?.isOutdated === true && state === 'done' && isSettled)
       return report('done', { code: 'rollout-outdated', service })

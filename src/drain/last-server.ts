@@ -30,7 +30,7 @@ export async function drainLastServer(
   const { clock, setDraining } = deps
   let use = first
   while (use !== undefined && use.open > 0 && !signal.aborted) {
-    const lastDrainMs = untilMs - use.patienceMs
+    const lastDrainMs = untilMs - use.gracePeriodMs
     const waitsInTraffic = use.long > 0 && clock.nowMs() < lastDrainMs
     let lasting = 0
     if (waitsInTraffic) {
@@ -38,7 +38,7 @@ export async function drainLastServer(
       lasting = await waitForLong(use, lastDrainMs, deps, signal)
       setDraining(true)
     }
-    const endMs = Math.min(untilMs, clock.nowMs() + use.patienceMs)
+    const endMs = Math.min(untilMs, clock.nowMs() + use.gracePeriodMs)
     let pauses = 0
     do {
       const pauseMs = backoffMs({ minMs: QUERY_MS, maxMs: PAUSE_MS }, pauses++)
@@ -67,7 +67,7 @@ async function waitForLong(
     long = (await ask())?.long ?? 0
     counts.push(long)
   }
-  return Math.min(...counts.slice(-1 - Math.ceil(first.patienceMs / PAUSE_MS)))
+  return Math.min(...counts.slice(-1 - Math.ceil(first.gracePeriodMs / PAUSE_MS)))
 }
 
 function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<void> {

@@ -70,7 +70,7 @@ test('after stop.drain, an instance that is replaced for its memory waits for a 
   const replaced = {
     spec: { stop: { drain: 0 } },
     replaceCause: { code: 'memory-limit' },
-    patience: signal,
+    gracePeriod: signal,
   }
   await leaving.drain({ ...SERVICE, ...replaced } as never, signal)
   expect(open).toEqual([])

@@ -13,7 +13,7 @@ import type { Engine } from '../serf/index.ts'
 import {
   type Drainer,
   isBroken,
-  patientStopOf,
+  gracefulStopOf,
   type ServiceStatus,
   stopDelayOf,
   type Supervisor,
@@ -155,11 +155,11 @@ export class LeavingServices implements Drainer {
       const isCut = last !== undefined && last.open > 0
       const drainMs = isCut
         ? 0
-        : Math.min(untilMs - clock.nowMs(), last?.patienceMs ?? Number.POSITIVE_INFINITY)
+        : Math.min(untilMs - clock.nowMs(), last?.gracePeriodMs ?? Number.POSITIVE_INFINITY)
       const request = { ...address, phase: 'drain' } as const
       // New requests wait while the last server drains, so that is always urgent.
-      if (service.patience !== undefined && last === undefined)
-        await this.#waitPatiently(service, request, drainMs, service.patience, signal)
+      if (service.gracePeriod !== undefined && last === undefined)
+        await this.#waitThroughGracePeriod(service, request, drainMs, service.gracePeriod, signal)
       else await this.#waitUntilUnused({ ...service, isUnasked: false }, request, drainMs, signal)
       tags.withdraw(name, instance.id)
       leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
@@ -247,8 +247,8 @@ export class LeavingServices implements Drainer {
       const uses = [...answers].flatMap(([balancer, { last }]) => (last ? { ...last, balancer } : []))
       if (uses.length === 0 && answers.size > 0) return undefined
       if (uses.length === 0) return known // the answers were lost
-      const patienceMs = Math.min(...uses.map(use => use.patienceMs))
-      known = { patienceMs, open: sumOf(uses, 'open'), long: sumOf(uses, 'long') }
+      const gracePeriodMs = Math.min(...uses.map(use => use.gracePeriodMs))
+      known = { gracePeriodMs, open: sumOf(uses, 'open'), long: sumOf(uses, 'long') }
       const remainingMs = Math.max(0, untilMs - clock.nowMs())
       course.waitsFor = { open: isDraining ? known.open : known.long, remainingMs, isLast: !isDraining }
       if (known.open > 0 && clock.nowMs() >= nextLogMs) {
@@ -284,14 +284,14 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits for `drainMs`, and then on until `patience` aborts. An instance that is replaced then waits only
+   * Waits for `drainMs`, and then on until `gracePeriod` aborts. An instance that is replaced then waits only
    * for requests. WebSockets and sticky clients would keep its memory for an hour.
    */
-  async #waitPatiently(
+  async #waitThroughGracePeriod(
     service: ServiceStatus,
     request: ServiceDrainRequest,
     drainMs: number,
-    patience: AbortSignal,
+    gracePeriod: AbortSignal,
     signal: AbortSignal,
   ): Promise<void> {
     const over = new AbortController()
@@ -303,10 +303,10 @@ export class LeavingServices implements Drainer {
     }
     const timer = this.#deps.clock.after(drainMs, () => {
       isLate = true
-      if (patience.aborted) over.abort()
-      else patience.addEventListener('abort', () => over.abort(), { once: true })
+      if (gracePeriod.aborted) over.abort()
+      else gracePeriod.addEventListener('abort', () => over.abort(), { once: true })
     })
-    const waitMs = patientStopOf(service.spec, service.isUnasked === true).drain
+    const waitMs = gracefulStopOf(service.spec, service.isUnasked === true).drain
     await this.#waitUntilUnused(
       service,
       { ...request, withTunnels },
@@ -318,7 +318,7 @@ export class LeavingServices implements Drainer {
 
   /** @returns the number of requests that are still open. Undefined if only silent balancers may have some */
   async #waitUntilUnused(
-    { name, spec, isUnasked, patience }: ServiceStatus,
+    { name, spec, isUnasked, gracePeriod }: ServiceStatus,
     request: ServiceDrainRequest,
     waitMs: number,
     signal: AbortSignal,
@@ -333,7 +333,8 @@ export class LeavingServices implements Drainer {
     const untilMs = clock.nowMs() + waitMs
     const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs // `out` follows `drain`
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
-    const keepsSessions = () => phase === 'drain' && isUnasked === true && patience?.aborted === false
+    const keepsSessions = () =>
+      phase === 'drain' && isUnasked === true && gracePeriod?.aborted === false
     const query = withStickySessions(queryBalancers, clock, keepsSessions)
     const use = await waitUntilUnused(query, phase, clock, signal, {
       untilMs,

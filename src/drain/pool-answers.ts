@@ -38,7 +38,7 @@ export type PoolServer = ServerStatus & NamedServer
 
 const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
 /** Also pools whose requests do not wait give their last server this time for its open requests. */
-const PATIENCE_MS_MIN = 1_000
+const GRACE_PERIOD_MS_MIN = 1_000
 
 /** Answers services that ask about their place in a pool of this balancer. */
 export class PoolAnswers {
@@ -89,9 +89,9 @@ export class PoolAnswers {
 
   async #lastServerUse(server: PoolServer, holdMs: number): Promise<LastServerUse> {
     const [requests] = (await this.#balancer.countRequests([formatAddress(server)], 'ages')).values()
-    const patienceMs = Math.max(PATIENCE_MS_MIN, Math.floor(holdMs / 2))
+    const gracePeriodMs = Math.max(GRACE_PERIOD_MS_MIN, Math.floor(holdMs / 2))
     const { sessions: open = 0, agesMs = [] } = requests ?? {}
-    return { patienceMs, open, long: agesMs.filter(ageMs => ageMs >= patienceMs).length }
+    return { gracePeriodMs, open, long: agesMs.filter(ageMs => ageMs >= gracePeriodMs).length }
   }
 
   #askForTurn(server: PoolServer, others: readonly PoolServer[]): string | undefined {

@@ -74,8 +74,8 @@ export interface PoolAnswer extends TrafficReport {
 /** The open requests of a pool's last server. */
 export interface LastServerUse {
   /** How long the pool can be without a server, so that time is left for the next one's start. */
-  readonly patienceMs: number
-  /** The open requests, and those among them that are older than `patienceMs`. */
+  readonly gracePeriodMs: number
+  /** The open requests, and those among them that are older than `gracePeriodMs`. */
   readonly open: number
   readonly long: number
 }
@@ -185,7 +185,7 @@ export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
     isEjected: ['j', trueOrAbsent],
     awaits: ['w', optional(text())],
     failed: ['f', optional(count())],
-    last: ['l', optional(row<LastServerUse>({ patienceMs: count(), open: count(), long: count() }))],
+    last: ['l', optional(row<LastServerUse>({ gracePeriodMs: count(), open: count(), long: count() }))],
     requests: ['r', count()],
     errors5xx: ['e', count()],
     otherRequests: ['or', count()],

@@ -177,11 +177,11 @@ async function waitingRequest(port: number, localAddress: string, host = 'shop.t
   return answer.statusCode
 }
 
-const PATIENT = { timeouts: { server: '10m' } }
+const LONG_TIMEOUTS = { timeouts: { server: '10m' } }
 
 test('a visitor can wait for a server although another one has filled the queue', async () => {
   const site = await siteWith([], {
-    pools: { web: { ...PATIENT, hold: { time: '5m', requests: 20 } } },
+    pools: { web: { ...LONG_TIMEOUTS, hold: { time: '5m', requests: 20 } } },
   })
   const greedy = Array.from({ length: 20 }, () => waitingRequest(site.port, '127.0.8.1'))
   await until(() => site.balancer.status().pools[0]?.waiting === 20)
@@ -194,7 +194,7 @@ test('a visitor can wait for a server although another one has filled the queue'
 test('a request for one pool can wait although another pool has filled the memory', {
   tags: 'long',
 }, async () => {
-  const pool = { ...PATIENT, hold: { time: '5m' } }
+  const pool = { ...LONG_TIMEOUTS, hold: { time: '5m' } }
   const frontends = { www: { routes: [{ host: 'gone.test', pool: 'gone' }] } }
   const site = await siteWith([], { frontends, pools: { web: pool, gone: pool } })
   let isFull = false

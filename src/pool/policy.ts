@@ -42,7 +42,7 @@ export interface DecisionContext {
 }
 
 /** How long a server stays while no member announces it. */
-const PATIENCE_MS = 60_000
+const GRACE_PERIOD_MS = 60_000
 /** A host can be gone for this long before its member has failed: 4 to 10 s are usual. */
 export const DETECTION_MS = 30_000
 /** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
@@ -162,7 +162,7 @@ function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Dec
   const { nowMs, stayingServing, unreadList } = context
   if (server.observed === undefined) return remove({ code: 'unlisted', requests: undefined })
   const isLeaving = server.drainingSinceMs !== undefined || server.wanted.state === 'draining'
-  const isDue = unreadList === undefined && nowMs >= server.livenessSinceMs + PATIENCE_MS
+  const isDue = unreadList === undefined && nowMs >= server.livenessSinceMs + GRACE_PERIOD_MS
   if (isLeaving || isDue || stayingServing > 0 || !isServing(server))
     return drainAndRemove(server, context, 'unlisted')
   return { ...keep('ready', { code: 'unlisted-waits' }), recheckAtMs: nowMs + UNLISTED_POLL_MS }
@@ -227,7 +227,7 @@ function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): De
   if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })
   const sinceMs = wasMemberKnown ? livenessSinceMs : halfClaimedAtMs
   if (sinceMs === undefined) return keep(state, { code: 'unclaimed-unknown' })
-  const dueMs = Math.max(joinedAtMs, sinceMs) + PATIENCE_MS
+  const dueMs = Math.max(joinedAtMs, sinceMs) + GRACE_PERIOD_MS
   if (nowMs < dueMs)
     return { ...keep(state, { code: 'unclaimed', forMs: dueMs - nowMs }), recheckAtMs: dueMs }
   if (othersServing === 0 && state === 'ready') return keep(state, { code: 'unclaimed-last' })

@@ -505,7 +505,7 @@ export class Scheduler {
 function urgencyOf({ code }: Cause): Urgency {
   if (code === 'too-many' || code === 'not-needed') return 'unasked'
   if (code === 'starts-fail') return 'failed'
-  return code === 'host-emptied' ? 'patient' : 'urgent'
+  return code === 'host-emptied' ? 'graceful' : 'urgent'
 }
 
 function templatesOf(supervisor: Supervisor): Template[] {

@@ -13,7 +13,7 @@ export { checkReadiness } from './drivers/readiness.ts'
 export type { ReleaseRun } from './drivers/release-run.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
 export { KILL_REPORTED_MS, KilledStops } from './killed-stops.ts'
-export { patientStopOf, type Urgency } from './patience.ts'
+export { gracefulStopOf, type Urgency } from './grace-period.ts'
 export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
 export { isBroken, type MemoryUse, type ReplaceCause } from './replacement.ts'
 export {

@@ -24,8 +24,8 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
-  /** Set for an instance whose stop is not urgent. Until the abort, it has the times of `patientStopOf`. */
-  readonly patience?: AbortSignal | undefined
+  /** Set for an instance whose stop is not urgent. Until the abort, it has the times of `gracefulStopOf`. */
+  readonly gracePeriod?: AbortSignal | undefined
   /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
   readonly isUnasked?: boolean
   /** True if an earlier agent started this instance. */

@@ -396,7 +396,7 @@ export class HostServices {
     const ofHost = this.#templateOf(service) && this.#scaledRestarts.rollout(service)
     if (ofHost !== undefined) return ofHost
     const all = this.#instancesOf(service).filter(
-      ({ name, patience }) => patience?.aborted !== false && name === (canary ?? name),
+      ({ name, gracePeriod }) => gracePeriod?.aborted !== false && name === (canary ?? name),
     )
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)

@@ -71,7 +71,7 @@ const OVERFLOW_MS_MAX = 120_000
  * A server without slots has no limit, until its backlog of connections overflows. The kernel then drops new ones,
  * so HAProxy would take the server for dead, and the others after it.
  *
- * If a queue is longer than the patience of visitors, each of them leaves just when his turn has come. The servers then
+ * If a request waits in the queue for longer than visitors do, each of them leaves just when his turn has come. The servers then
  * work for nobody, and each abort frees a slot that is still busy. So such a queue serves the newest request first,
  * until it is empty. This is "adaptive LIFO" (Maurer, Fail at Scale, 2015).
  */

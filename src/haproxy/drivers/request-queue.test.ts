@@ -105,7 +105,7 @@ test.each(['slots', 'named'] as const)(
   async template => {
     const port = freshPort()
     const pools = poolsOf({
-      web: { ...PATIENT, sticky: 'cookie', check: QUICK_CHECK },
+      web: { ...LONG_TIMEOUTS, sticky: 'cookie', check: QUICK_CHECK },
     })
     const { start } = await rig({
       template,
@@ -206,9 +206,9 @@ test.each(['slots', 'named'] as const)(
 
 test('a thousand waiting requests are each served once, and one more gets a 503 at once', async () => {
   const port = freshPort()
-  const patient = { hold: { time: '5m', requests: 1_000 }, timeouts: { server: '10m' } }
+  const longHold = { hold: { time: '5m', requests: 1_000 }, timeouts: { server: '10m' } }
   const frontends = frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } })
-  const { start } = await rig({ frontends, pools: poolsOf({ web: patient }) })
+  const { start } = await rig({ frontends, pools: poolsOf({ web: longHold }) })
   const balancer = await start()
   const { server, executed } = await ledgerServer('127.0.182.34')
   const waiting = Array.from({ length: 1_000 }, (_, nth) =>
@@ -294,7 +294,7 @@ test('while no agent runs, requests do not wait but get a 503 at once', async ()
 })
 
 /** Requests may wait longer than by default, because a busy machine needs seconds for a reload. */
-const PATIENT = { hold: { time: '30s' }, timeouts: { server: '60s' } }
+const LONG_TIMEOUTS = { hold: { time: '30s' }, timeouts: { server: '60s' } }
 const ORDER = { actor: 'test', causes: [] }
 
 /**
@@ -337,7 +337,7 @@ test.each([
   'no request that waits in an old worker is lost: %s, first %s, back at %s address, %i applied',
   async (template, end, back, applied) => {
     const port = freshPort()
-    const web = { ...PATIENT, check: QUICK_CHECK }
+    const web = { ...LONG_TIMEOUTS, check: QUICK_CHECK }
     const { start, config } = await rig({
       template,
       reloadSpacingMs: 100,
@@ -365,7 +365,7 @@ test.each([
         {
           ...config,
           pools: poolsOf({
-            web: { ...web, timeouts: { ...PATIENT.timeouts, queue: `${5_000 + nth}ms` } },
+            web: { ...web, timeouts: { ...LONG_TIMEOUTS.timeouts, queue: `${5_000 + nth}ms` } },
           }),
         },
         ORDER,
@@ -549,7 +549,7 @@ test('requests of the current worker return to it, and those that cannot be forw
 
 test("clients get the application's cookies, but not HAProxy's cookie for the queue", async () => {
   const port = freshPort()
-  const web = { ...PATIENT, sticky: 'cookie' as const, check: QUICK_CHECK }
+  const web = { ...LONG_TIMEOUTS, sticky: 'cookie' as const, check: QUICK_CHECK }
   const frontends = frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } })
   const { start, config } = await rig({ reloadSpacingMs: 1, frontends, pools: poolsOf({ web }) })
   const balancer = await start()
@@ -561,7 +561,10 @@ test("clients get the application's cookies, but not HAProxy's cookie for the qu
   const waiting = ['/with', '/without'].map(path => ask({ host: IP, port }, { path }))
   await until(() => balancer.status().pools[0]?.waiting === 2)
   await balancer.apply(
-    { ...config, pools: poolsOf({ web: { ...web, timeouts: { ...PATIENT.timeouts, queue: '6s' } } }) },
+    {
+      ...config,
+      pools: poolsOf({ web: { ...web, timeouts: { ...LONG_TIMEOUTS.timeouts, queue: '6s' } } }),
+    },
     ORDER,
   )
   balancer.setServers([server])

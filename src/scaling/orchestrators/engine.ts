@@ -9,7 +9,7 @@ const QUIET_FAILURES = 1
 /** Argo CD and Flux put their number back within this time. A later change is a deploy, or an operator. */
 const REVERT_MS = 180_000
 const REVERTS_MAX = 3
-const TRUCE_MS = 600_000
+const COOLDOWN_MS = 600_000
 
 /**
  * Sets the replicas of one pool in Swarm, Nomad or Kubernetes. It sets none while another autoscaler has them, while a
@@ -29,7 +29,7 @@ export class EngineOrchestrator implements Orchestrator {
   #calls = 0
   #lastSet: { readonly replicas: number; readonly atMs: number; readonly wasRaise: boolean } | undefined
   #reverts = 0
-  #truceUntilMs = 0
+  #cooldownUntilMs = 0
 
   constructor(workload: Workload, pool: string, clock: Clock) {
     this.workload = workload
@@ -45,7 +45,7 @@ export class EngineOrchestrator implements Orchestrator {
   /** True if no call may be made now. */
   get isHeld(): boolean {
     const { autoscaler, deployment } = this.#state ?? {}
-    return (autoscaler ?? deployment) !== undefined || this.#clock.nowMs() < this.#truceUntilMs
+    return (autoscaler ?? deployment) !== undefined || this.#clock.nowMs() < this.#cooldownUntilMs
   }
 
   /** Asks the engine in the background, if that is due. */
@@ -112,7 +112,7 @@ export class EngineOrchestrator implements Orchestrator {
     if (nowMs - this.#lastSet.atMs > REVERT_MS || state.deployment !== undefined) this.#reverts = 0
     else if (state.replicas === this.#lastSet.replicas) return
     else if (state.replicas > this.#lastSet.replicas && this.#lastSet.wasRaise) this.#reverts = 0
-    else if (++this.#reverts >= REVERTS_MAX) this.#truceUntilMs = nowMs + TRUCE_MS
+    else if (++this.#reverts >= REVERTS_MAX) this.#cooldownUntilMs = nowMs + COOLDOWN_MS
     this.#lastSet = undefined
   }
 }

@@ -11,7 +11,7 @@ import { isFinal, mayEnd } from '../ends.ts'
 import { LaunchError } from '../errors.ts'
 import { linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
-import { StopTimes, type Urgency } from '../patience.ts'
+import { StopTimes, type Urgency } from '../grace-period.ts'
 import { MemoryTrend } from '../memory-trend.ts'
 import { ProbeExplainer, readinessTargetOf } from '../probe-rules.ts'
 import type { CheckLimit, ServiceReason } from '../reason.ts'
@@ -127,7 +127,7 @@ export class Service implements ManagedService {
       restarts,
       failures,
       isSurplus,
-      patience: this.#stopTimes.patience,
+      gracePeriod: this.#stopTimes.gracePeriod,
       isUnasked: this.#stopTimes.isUnasked,
       adopted: this.#isAdopted,
       wasReady: this.wasReady,
@@ -187,7 +187,7 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
-  /** Takes a sample of the memory. A stop is not patient at the limit. @returns true if a new instance should take its place */
+  /** Takes a sample of the memory. The grace period of a stop ends at the limit. @returns true if a new instance should take its place */
   addMemorySample(use: MemoryUse): boolean {
     if (this.state === 'stopping') {
       if (use.bytes >= use.limitBytes) this.hurry()
@@ -215,7 +215,7 @@ export class Service implements ManagedService {
     this.#stopTimes.allowLongDrain()
   }
 
-  /** Limits a patient drain to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
+  /** Ends the grace period: limits the drain to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
   hurry(): void {
     if (!this.#stopTimes.hurry()) return
     this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)

@@ -569,8 +569,8 @@ test('a supervisor ends after the command finish of its services, and a stop wit
     const command = ['sh', '-c', `{ ${text}; } >>${join(directory, 'finish')}`, 'finish']
     return { ...sleeper, finish: { command, timeout: 60_000 } }
   }
-  const patient = await supervise(finishing('sleep 0.2; echo $*'))
-  await patient.stop()
+  const unhurried = await supervise(finishing('sleep 0.2; echo $*'))
+  await unhurried.stop()
   expect(readFileSync(join(directory, 'finish'), 'utf8')).toBe('256 15 web\n')
   const hurried = await supervise(finishing('echo begins; sleep 50; echo ends'))
   const stopped = hurried.stop()
@@ -1157,36 +1157,36 @@ test('a service says that it is too large when a second replacement for memory f
   expect(supervisor.services()[0]?.tooLarge).toBeUndefined()
 })
 
-/** Its drains end only when they are not patient. */
-const patientDrainer = drainerFrom(async ({ patience }) => {
-  if (patience?.aborted === false) await once(patience, 'abort')
+/** Its drains end only when they have no grace period. */
+const gracefulDrainer = drainerFrom(async ({ gracePeriod }) => {
+  if (gracePeriod?.aborted === false) await once(gracePeriod, 'abort')
 })
 
 test('an instance that is replaced for its memory drains until it reaches its limit, or its successor must go', async () => {
   const supervisor = await supervise(limited({ scale: { min: 2, max: 2 } as never }))
-  supervisor.setDrainer(patientDrainer)
+  supervisor.setDrainer(gracefulDrainer)
   const replace = async (name: string, id: string) => {
     expect(supervisor.replace(id, { code: 'memory-limit', bytes: 90, limitBytes: 100 })).toBe(true)
     const old = await reached(
       supervisor,
       ({ instance, state }) => instance?.id === id && state === 'stopping',
     )
-    return { patience: old.patience, next: await readyInstance(supervisor, name, id) }
+    return { gracePeriod: old.gracePeriod, next: await readyInstance(supervisor, name, id) }
   }
   for (const _ of [1, 2]) supervisor.addReplica('web')
   const [a, b] = [await readyInstance(supervisor, 'web'), await readyInstance(supervisor, 'web-2')]
   const [first, second] = [await replace('web', a), await replace('web-2', b)]
   supervisor.reportMemory(a, 99)
-  expect([first.patience?.aborted, second.patience?.aborted]).toEqual([false, false])
+  expect([first.gracePeriod?.aborted, second.gracePeriod?.aborted]).toEqual([false, false])
   supervisor.reportMemory(a, 100)
-  expect([first.patience?.aborted, second.patience?.aborted]).toEqual([true, false])
+  expect([first.gracePeriod?.aborted, second.gracePeriod?.aborted]).toEqual([true, false])
   await replace('web-2', second.next)
-  expect(second.patience?.aborted).toBe(true)
+  expect(second.gracePeriod?.aborted).toBe(true)
 })
 
 test('the oldest surplus replica is hurried if a new one would exceed the maximum', async () => {
   const supervisor = await supervise(limited({ scale: { min: 1, max: 3 } as never }))
-  supervisor.setDrainer(patientDrainer)
+  supervisor.setDrainer(gracefulDrainer)
   for (const _ of [1, 2, 3]) await readyInstance(supervisor, supervisor.addReplica('web') as string)
   const stops: ServiceStatus[] = []
   for (const name of ['web-3', 'web-2']) {
@@ -1196,5 +1196,5 @@ test('the oldest surplus replica is hurried if a new one would exceed the maximu
   }
   supervisor.addReplica('web')
   supervisor.hurryAbove('web', 3)
-  expect(stops.map(({ patience }) => patience?.aborted)).toEqual([true, false])
+  expect(stops.map(({ gracePeriod }) => gracePeriod?.aborted)).toEqual([true, false])
 })

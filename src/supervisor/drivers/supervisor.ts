@@ -13,7 +13,7 @@ import {
 import { pullImage } from '../../docker/index.ts'
 import { missingInstances, recordedKeysOf } from '../adoption.ts'
 import { AlreadySupervisedError } from '../errors.ts'
-import type { Urgency } from '../patience.ts'
+import type { Urgency } from '../grace-period.ts'
 import { hasNewConfigAfter, mayDrainLong, mayReplace, ReplaceBackoff } from '../replace-policy.ts'
 import { lastedMsOf, type ReplaceCause } from '../replacement.ts'
 import type { RuntimeDeps } from '../runtime.ts'
@@ -226,7 +226,7 @@ export class Supervisor implements AsyncDisposable {
     this.#schedule()
   }
 
-  /** Limits a service's patient stops to `stop.drain` and `stop.timeout`. */
+  /** Ends the grace periods of a service: limits its stops to `stop.drain` and `stop.timeout`. */
   hurry(service: string): void {
     for (const replica of this.#services.values())
       if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
@@ -239,7 +239,7 @@ export class Supervisor implements AsyncDisposable {
     const lingering = [...this.#services.values()]
       .filter(
         ({ spec, isSurplus, status }) =>
-          isOwn(spec.name) && isSurplus && status.patience?.aborted === false,
+          isOwn(spec.name) && isSurplus && status.gracePeriod?.aborted === false,
       )
       .sort((a, b) => b.status.since - a.status.since)
     for (const replica of lingering.slice(room)) replica.hurry()

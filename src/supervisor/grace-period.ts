@@ -1,39 +1,39 @@
-/** How long a surplus replica, or an instance near its `mem_limit`, may take to stop. */
+/** The grace period: the extra time that a surplus replica, or an instance near its `mem_limit`, gets to stop. */
 import { isBroken, type ReplaceCause } from './replacement.ts'
 import type { ServiceSpec } from './spec.ts'
 
 /**
  * - `failed`: the replica hangs, or keeps failing. `urgent`: it has an old version. Both have `stop.drain` and `stop.timeout`.
- * - `patient`: an operator empties its host. Open requests are waited for.
+ * - `graceful`: an operator empties its host. Open requests are waited for.
  * - `unasked`: Muster evens out the hosts, or the number has fallen. Jobs and sticky clients are waited for, too.
  */
-export type Urgency = 'failed' | 'urgent' | 'patient' | 'unasked'
+export type Urgency = 'failed' | 'urgent' | 'graceful' | 'unasked'
 
 const HOUR_MS = 3_600_000
 /** The longest drains. A silent WebSocket lasts an hour, and a sticky client may click for a working day. */
-const DRAIN_MS_MAX = { patient: HOUR_MS, unasked: 8 * HOUR_MS }
+const DRAIN_MS_MAX = { graceful: HOUR_MS, unasked: 8 * HOUR_MS }
 /** The longest time for a worker's last job. A worker that ignores its stop signal runs for so long. */
 const JOB_MS_MAX = HOUR_MS
 
 /** Returns the settings for a stop that is not urgent. A server has no work left after its drain, so it keeps `stop.timeout`. */
-export function patientStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean): ServiceSpec['stop'] {
+export function gracefulStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean): ServiceSpec['stop'] {
   return {
     ...stop,
-    drain: Math.max(stop.drain, DRAIN_MS_MAX[isUnasked ? 'unasked' : 'patient']),
+    drain: Math.max(stop.drain, DRAIN_MS_MAX[isUnasked ? 'unasked' : 'graceful']),
     timeout: isUnasked && pool === undefined ? Math.max(stop.timeout, JOB_MS_MAX) : stop.timeout,
   }
 }
 
 /** Decides how much time the next stop of one instance gets. */
 export class StopTimes {
-  #patience: AbortController | undefined
+  #gracePeriod: AbortController | undefined
   #isUnasked = false
   /** True for a replica that stops because it hangs, or keeps failing. */
   #hasFailed = false
 
   /** Set if the stop is not urgent. `hurry` aborts it. */
-  get patience(): AbortSignal | undefined {
-    return this.#patience?.signal
+  get gracePeriod(): AbortSignal | undefined {
+    return this.#gracePeriod?.signal
   }
 
   get isUnasked(): boolean {
@@ -43,19 +43,19 @@ export class StopTimes {
   /** @param mayWait false if the instance already has another reason to stop */
   markSurplus(urgency: Urgency, mayWait: boolean): void {
     this.#hasFailed ||= urgency === 'failed'
-    if (!mayWait || (urgency !== 'patient' && urgency !== 'unasked')) return
-    this.#patience = new AbortController()
+    if (!mayWait || (urgency !== 'graceful' && urgency !== 'unasked')) return
+    this.#gracePeriod = new AbortController()
     this.#isUnasked = urgency === 'unasked'
   }
 
   /** Lets the next stop wait for open requests, until `hurry`. */
   allowLongDrain(): void {
-    this.#patience = new AbortController()
+    this.#gracePeriod = new AbortController()
   }
 
   /** Limits the drain to `stop.drain`. @returns true if the stop may have had a longer timeout than `stop.timeout` */
   hurry(): boolean {
-    this.#patience?.abort()
+    this.#gracePeriod?.abort()
     const wasUnasked = this.#isUnasked
     this.#isUnasked = false
     return wasUnasked
@@ -67,7 +67,7 @@ export class StopTimes {
     cause: ReplaceCause | undefined,
   ): { settings: ServiceSpec['stop']; mayHang: boolean } {
     if (isBroken(cause)) return { settings: { ...spec.stop, drain: cause.drainMs }, mayHang: true }
-    const settings = this.#patience ? patientStopOf(spec, this.#isUnasked) : spec.stop
+    const settings = this.#gracePeriod ? gracefulStopOf(spec, this.#isUnasked) : spec.stop
     return { settings, mayHang: this.#hasFailed }
   }
 }
