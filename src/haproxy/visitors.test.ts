@@ -1,4 +1,4 @@
-/** Visitors are strangers: no header of theirs is believed, and each gets a bounded share. */
+/** Visitors are untrusted: no header of theirs is believed, and each gets a bounded share. */
 // @module-tag system
 import { once } from 'node:events'
 import { request } from 'node:http'

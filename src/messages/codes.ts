@@ -213,7 +213,7 @@ export type ContainerReason =
   | { readonly code: 'container-host-silent' | 'container-not-taken' }
 
 /** A balancer does not take a route or a server that labels or tags of a member ask for. */
-export type GuestRefusal = { readonly member: string } & (
+export type AdmissionRefusal = { readonly member: string } & (
   | ({ readonly container: string; readonly route: string; readonly pool?: string | undefined } & (
       | { readonly code: 'host-not-listed' | 'host-closed'; readonly host: string }
       | { readonly code: 'route-taken'; readonly first: string; readonly firstMember: string }
@@ -230,7 +230,7 @@ export type GuestRefusal = { readonly member: string } & (
 )
 
 /** True if a balancer has refused labels or tags of a member. */
-export function isGuestRefusal(warning: Warning | undefined): warning is GuestRefusal {
+export function isAdmissionRefusal(warning: Warning | undefined): warning is AdmissionRefusal {
   return warning !== undefined && 'member' in warning && ('route' in warning || 'server' in warning)
 }
 
@@ -299,7 +299,7 @@ export interface RequestCause {
 /** A trouble that a part of the agent has noticed. A rule in `diagnostics` turns it into a finding. */
 export type Warning =
   | AddressProblem
-  | GuestRefusal
+  | AdmissionRefusal
   | ListWarning
   | EngineWarning
   | OrchestratorWarning

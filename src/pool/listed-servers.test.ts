@@ -129,7 +129,7 @@ test('a server that its registry has lost stays while it works, and stays out af
   }
   expect(reasonAt(1, 'failed', true)).toBe('list-lost')
   expect(reasonAt(2, 'failed', false)).toBe('list-lost-down')
-  expect(reasonAt(3, 'failed', true)).toBe('list-lost-down') // it may be a stranger
+  expect(reasonAt(3, 'failed', true)).toBe('list-lost-down') // it may be an untrusted peer
   expect(reasonAt(4, 'alive', true)).toBe('list-new')
 })
 
@@ -157,7 +157,7 @@ test('while a list fails, a server stays out after a break, until the list has i
   expect(statesAt(1, 2)).toBe('ready ready ready') // long before the list has failed
   expect(statesAt(2)).toBe('ready ready ready')
   expect(statesAt(100_001, 1)).toBe('maint ready ready')
-  expect(statesAt(900_000)).toBe('maint ready ready') // it may be a stranger
+  expect(statesAt(900_000)).toBe('maint ready ready') // it may be an untrusted peer
   table.lists = new Map([['web', READ]])
   expect(statesAt(900_001)).toBe('ready ready ready')
 })

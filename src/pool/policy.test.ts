@@ -129,7 +129,7 @@ test('the 60 s begin when members have announced half of the servers that HAProx
   expect(stateOf(late, { nowMs: 140_000, sessions: 1 })).toBe('drain')
 })
 
-test('a server that no member announces goes after a break in its checks, because a stranger may have its address', () => {
+test('a server that no member announces goes after a break in its checks, because an untrusted peer may have its address', () => {
   const strange = { liveness: 'unclaimed', wasMemberKnown: false } as const
   expect(stateOf(strange, { nowMs: 1e9 })).toBe('ready')
   expect(stateOf({ ...strange, downSinceMs: 99_999 })).toBe('maint, removed')

@@ -168,7 +168,7 @@ function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Dec
   return { ...keep('ready', { code: 'unlisted-waits' }), recheckAtMs: nowMs + UNLISTED_POLL_MS }
 }
 
-/** A registry can lose its data, or touch with a node. But after a break, a stranger may have the server's address. */
+/** A registry can lose its data, or touch with a node. But after a break, an untrusted peer may have the server's address. */
 function decideLostByList(server: Readonly<Server>, context: DecisionContext, list: string): Decision {
   const { wanted, decision, isProven, downSinceMs, failedProbes } = server
   const isSilent = failedProbes >= FAILED_PROBES_MAX
@@ -181,7 +181,7 @@ function decideLostByList(server: Readonly<Server>, context: DecisionContext, li
 
 /**
  * Perhaps only the network between the agents has failed, so the server stays while it works. But
- * after a break, the program that answers at its address can be a stranger's. Then only the
+ * after a break, the program that answers at its address can be an untrusted peer. Then only the
  * member's agent brings it back, even if it is the last server (docs/decisions/0021).
  */
 function decideFailed(server: Readonly<Server>, context: DecisionContext): Decision {
@@ -210,7 +210,7 @@ function dead(code: 'failed-down' | 'failed-silent' | 'failed-unproven' | 'conta
 /**
  * Decides about a server in HAProxy that no member announces. It waits until this agent has joined the
  * ring and read the pool's lists. If members have announced less than half of HAProxy's servers, the
- * ring may be split. Then the server stays while its checks pass. After a break a stranger may
+ * ring may be split. Then the server stays while its checks pass. After a break an untrusted peer may
  * have its address, so it goes at once.
  */
 function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): Decision {

@@ -177,7 +177,7 @@ function oneServer() {
   }
 }
 
-test("a stranger at a failed member's address gets no traffic; the member's agent brings the server back", () => {
+test("an untrusted peer at a failed member's address gets no traffic; the member's agent brings the server back", () => {
   const look = oneServer()
   expect([look('alive', 'answers'), look('alive', 'answers', false), look('alive', 'answers')]).toEqual(
     ['ready', 'ready', 'ready'],

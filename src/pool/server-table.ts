@@ -225,7 +225,7 @@ export class ServerTable {
       : before.failedProbes < FAILED_PROBES_MAX
   }
 
-  /** Trusts the checks of a failed member's server again, because an operator knows that it is no stranger. */
+  /** Trusts the checks of a failed member's server again, because an operator knows that it is no untrusted peer. */
   readmit(pool: string, endpoint: string): void {
     const server = this.get(pool, endpoint)
     if (server?.decision.isDead !== true) return

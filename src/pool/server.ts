@@ -16,7 +16,7 @@ export interface Decision {
   readonly isRemoved?: boolean
   /** When to decide again even if nothing happens, ms of the clock. */
   readonly recheckAtMs?: number
-  /** A stranger may have the server's address. When its agent is back, the server must pass a probe first. */
+  /** An untrusted peer may have the server's address. When its agent is back, the server must pass a probe first. */
   readonly isDead?: boolean
   /** The server is draining and will be removed when it has no requests left. */
   readonly isLeaving?: boolean

@@ -3,7 +3,7 @@ import { groupBy } from '../base/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from '../haproxy/index.ts'
 import { NO_SITE_POOL, type WantedServer } from '../pool/index.ts'
-import type { GuestRefusal } from '../messages/index.ts'
+import type { AdmissionRefusal } from '../messages/index.ts'
 import {
   coversHost,
   coversPath,
@@ -26,7 +26,7 @@ const NOT_FOUND =
 const CHECK_INTERVAL_MS_MIN = 100
 
 /** The claims that `admit` decides about, and the facts that it needs beside the settings. */
-export interface Guests {
+export interface AdmissionFacts {
   /** The balancer's own member. */
   readonly self: string
   readonly dashboardHost: string | undefined
@@ -53,7 +53,7 @@ export interface Admission<T extends BalancerSettings = BalancerSettings> {
   readonly blocked: ReadonlySet<string>
   /** The default pools that answer 404, because they have never been used. */
   readonly unusedPools: readonly string[]
-  readonly refusals: readonly GuestRefusal[]
+  readonly refusals: readonly AdmissionRefusal[]
 }
 
 interface Route {
@@ -65,21 +65,21 @@ interface Route {
 }
 
 /** Adds the routes that the balancer's settings allow. The routes of `muster.yaml` come first. */
-export function admit<T extends BalancerSettings>(own: T, guests: Guests): Admission<T> {
-  const names = new HostNames(own, guests)
+export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts): Admission<T> {
+  const names = new HostNames(own, facts)
   const owners = new Owners()
   const served: Route[] = []
   const refusedRoutes: { readonly route: Route; readonly replicas: readonly RouteClaim[] }[] = []
   const pools = new Map<string, { readonly settings: PoolSettings; readonly key: string }>()
   const admitted = new Set<RouteClaim>()
-  const refusals: GuestRefusal[] = []
-  for (const [key, replicas] of groupBy(guests.claims, groupKey))
+  const refusals: AdmissionRefusal[] = []
+  for (const [key, replicas] of groupBy(facts.claims, groupKey))
     for (const claim of replicas) {
       const { member, container, pool = '' } = claim
       const { routes, settings } = complete(claim)
       const isNameUsed = pool in own.pools || (pools.get(pool)?.key ?? key) !== key
       const problem =
-        guests.refusedByHaproxy.get(claimKey(claim)) ??
+        facts.refusedByHaproxy.get(claimKey(claim)) ??
         (settings === undefined ? NOT_OF_LABELS : undefined) ??
         (isNameUsed ? `another pool has the name ${pool}` : undefined) ??
         (!pools.has(pool) && !owners.hasRoomFor(claim) ? TOO_MANY : undefined)
@@ -120,28 +120,28 @@ export function admit<T extends BalancerSettings>(own: T, guests: Guests): Admis
     .filter(({ route, replicas }) => !route.path || owners.rivalOf(route, replicas) === undefined)
     .map(({ route }): Route => ({ ...route, pool: NO_SITE_POOL }))
   // Without its 503, a protected path of a served name would be open. So these routes have no limit.
-  const isGuard = ({ host }: Route) => hosts.some(name => coversHost(name, host))
+  const protectsPath = ({ host }: Route) => hosts.some(name => coversHost(name, host))
   const claimed = new Set([...hosts, ...unserved.map(({ host }) => host)])
   // The other paths of a name belong to a wildcard, if one has them.
   const hasWildcard = (host: string) =>
     claimed.has(host) &&
     served.some(route => (!route.path || route.host !== host) && coversHost(route.host, host))
-  const known = [...claimed, ...guests.formerHosts, ...(own.labels.hosts ?? [])].filter(
-    host => host !== '*' && !hasWildcard(host) && names.refusalOf(host, guests.self) === undefined,
+  const known = [...claimed, ...facts.formerHosts, ...(own.labels.hosts ?? [])].filter(
+    host => host !== '*' && !hasWildcard(host) && names.refusalOf(host, facts.self) === undefined,
   )
   const sorted = [...served, ...unserved].sort(byExactness)
   const routes = [
     ...served,
     ...served.flatMap(route => exceptionsOf(route, sorted)),
-    ...unserved.filter(isGuard),
-    ...unserved.filter(route => !isGuard(route)).slice(0, ROUTES_MAX),
+    ...unserved.filter(protectsPath),
+    ...unserved.filter(route => !protectsPath(route)).slice(0, ROUTES_MAX),
     ...known.slice(0, 4 * ROUTES_MAX).map(host => ({ host, path: null, pool: NO_SITE_POOL })),
   ]
   const labelPools = [...pools].map(([name, { settings }]) => [name, settings] as const)
-  const unusedPools = known.length + served.length === 0 ? [] : unusedDefaultPools(own, guests)
+  const unusedPools = known.length + served.length === 0 ? [] : unusedDefaultPools(own, facts)
   const settings = withRoutes(
     withNotFound(own, unusedPools),
-    [...names.guardsFor(routes), ...routes],
+    [...names.closedRoutesFor(routes), ...routes],
     labelPools,
   )
   const titles = new Map(served.toReversed().map(route => [route.pool ?? '', titleOf(route)]))
@@ -181,7 +181,7 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
 }
 
 /** Beside sites of labels, such a pool gets only the requests of scanners. They must not wait, or count as failed. */
-function unusedDefaultPools(own: BalancerSettings, { usedPools }: Guests): string[] {
+function unusedDefaultPools(own: BalancerSettings, { usedPools }: AdmissionFacts): string[] {
   if (own.template !== 'slots' && own.template !== 'named') return []
   const frontends = Object.values(own.frontends)
   const hasOwnSite = (pool: string) =>
@@ -236,7 +236,7 @@ class HostNames {
   readonly #open: readonly string[] | null
   readonly #self: string
 
-  constructor({ frontends, labels }: BalancerSettings, { self, dashboardHost }: Guests) {
+  constructor({ frontends, labels }: BalancerSettings, { self, dashboardHost }: AdmissionFacts) {
     const ofFrontend = ({ tls, routes }: FrontendSettings) => [
       ...(tls?.hosts ?? []),
       ...routes.flatMap(({ host }) => host),
@@ -258,7 +258,7 @@ class HostNames {
   }
 
   /** Returns routes that keep the closed names away from a route such as `*.example.org`. */
-  guardsFor(routes: readonly Route[]): Route[] {
+  closedRoutesFor(routes: readonly Route[]): Route[] {
     return this.#own
       .filter(host => this.refusalOf(host, this.#self) === 'host-closed')
       .filter(host => routes.some(route => coversHost(route.host, host)))

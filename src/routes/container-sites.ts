@@ -1,6 +1,6 @@
 /** Accounts for each container with labels: it has a server on this balancer, or a reason why not. Pure. */
 import type { ReportContainer } from '../api/index.ts'
-import type { ContainerReason, GuestRefusal } from '../messages/index.ts'
+import type { ContainerReason, AdmissionRefusal } from '../messages/index.ts'
 import type { Admission } from './admission.ts'
 import type { LabeledContainer, Site } from './labeled-container.ts'
 
@@ -14,7 +14,7 @@ export interface ContainerSite {
   /** `ip:port`, while the container runs. */
   readonly address?: string | undefined
   /** Undefined: the container is a server of `pool`. Without a balancer: it is announced. */
-  readonly reason?: ContainerReason | GuestRefusal | undefined
+  readonly reason?: ContainerReason | AdmissionRefusal | undefined
   /** True if this balancer answers some of `routes` with 503, because no container has them. */
   readonly isBlocked?: boolean
   /** A name of `routes` that labels may not take on this balancer, if `reason` is another one. */
@@ -25,7 +25,7 @@ export interface ContainerSite {
 export interface Decided {
   readonly admission: Admission
   /** The servers that it does not take. */
-  readonly refusedServers: readonly GuestRefusal[]
+  readonly refusedServers: readonly AdmissionRefusal[]
   hasServer(pool: string, address: string): boolean
 }
 

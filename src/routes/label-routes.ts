@@ -1,6 +1,6 @@
 import { type Address, formatAddress, groupBy, type Log } from '../base/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../haproxy/index.ts'
-import { type GuestRefusal, toSentence, type Warning } from '../messages/index.ts'
+import { type AdmissionRefusal, toSentence, type Warning } from '../messages/index.ts'
 import { serverKey, type WantedServer } from '../pool/index.ts'
 import { type Admission, admit, claimKey, isAdmitted } from './admission.ts'
 import { type ContainerSite, containerSites, type MemberContainers } from './container-sites.ts'
@@ -47,7 +47,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   #inForce: RoutePlan<T>
   /** Defined during a change, because HAProxy has the new pools before the reload has ended. */
   #nextTitles: ReadonlyMap<string, string> | undefined
-  #refusedServers: GuestRefusal[] = []
+  #refusedServers: AdmissionRefusal[] = []
   /** The admitted servers that labels have announced. */
   #labeled: readonly WantedServer[] = []
 

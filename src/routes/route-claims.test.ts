@@ -33,8 +33,8 @@ function balancerWith(given: object) {
   let routes = new RouteClaims(file, silentLog)
   const admission = () => {
     const { claims, formerHosts, usedPools } = routes
-    const guests = { self: 'lb', dashboardHost: 'ops.own.org', refusedByHaproxy: new Map() }
-    const found = admit(own, { ...guests, claims, formerHosts, usedPools })
+    const facts = { self: 'lb', dashboardHost: 'ops.own.org', refusedByHaproxy: new Map() }
+    const found = admit(own, { ...facts, claims, formerHosts, usedPools })
     routes.remember(found.hosts)
     return found
   }
@@ -242,14 +242,14 @@ test("a refused path stays closed beside many other refused routes, but does not
     ...(pool && { pool }),
   })
   const pathsOf = (...claims: ReturnType<typeof claim>[]) => {
-    const guests = {
+    const facts = {
       self: 'lb',
       dashboardHost: undefined,
       formerHosts: [],
       usedPools: [],
       refusedByHaproxy: new Map(),
     }
-    const routes = Object.values(admit(own, { ...guests, claims }).settings.frontends).flatMap(
+    const routes = Object.values(admit(own, { ...facts, claims }).settings.frontends).flatMap(
       frontend => frontend.routes,
     )
     return routes.flatMap(({ path }) => path ?? [])

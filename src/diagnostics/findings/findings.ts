@@ -5,7 +5,7 @@
 import {
   isAddressProblem,
   isCertificateMessage,
-  isGuestRefusal,
+  isAdmissionRefusal,
   type Warning,
 } from '../../messages/index.ts'
 import { NO_SITE_POOL } from '../../pool/index.ts'
@@ -233,7 +233,7 @@ function nameIn(warning: Warning): string | undefined {
   if (warning.code === 'stranger-packets') return warning.ip
   if (isAddressProblem(warning)) return subjectOfProblem(warning)
   if (isCertificateMessage(warning)) return warning.name
-  if (isGuestRefusal(warning)) return 'route' in warning ? warning.route : warning.server
+  if (isAdmissionRefusal(warning)) return 'route' in warning ? warning.route : warning.server
   if (warning.code === 'requests-fail' || warning.code === 'requests-queue' || 'requests' in warning)
     return warning.pool
   if ('list' in warning) return warning.pool

@@ -8,7 +8,7 @@ import {
   type BalancerProblem,
   isAddressProblem,
   isCertificateMessage,
-  isGuestRefusal,
+  isAdmissionRefusal,
   type Warning,
 } from '../../messages/index.ts'
 import {
@@ -177,7 +177,7 @@ export const RULES: readonly Rule[] = [
   ['drain-held-back', isDrainSuspended],
   ['drained', c => c.drain !== undefined && !isDrainSuspended(c)],
   // the container with labels
-  ['guest-refused', isRefusedSite],
+  ['admission-refused', isRefusedSite],
   ['container-unknown', isUnknownSite],
   ['container-out', c => c.site?.reason !== undefined && !isRefusedSite(c)],
   // the process
@@ -207,8 +207,8 @@ export const RULES: readonly Rule[] = [
   ['address-taken', c => c.server === undefined && c.member?.rival !== undefined],
   // Without a search term, the node's own rules list these warnings.
   [
-    'guest-refused',
-    c => isGuestRefusal(c.warning) && c.site === undefined && c.facts.searchTerm !== undefined,
+    'admission-refused',
+    c => isAdmissionRefusal(c.warning) && c.site === undefined && c.facts.searchTerm !== undefined,
   ],
   ['no-balancer', lacksBalancer],
   ['unknown-pool', c => c.server === undefined && unknownPool(c) !== undefined],
@@ -355,7 +355,7 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['scale-waits', hasWarning('scale-engine-waits')],
   ['warning', c => c.warning?.code.startsWith('scale-engine-') === true],
   ...LIST_RULES,
-  ['guest-refused', c => isGuestRefusal(c.warning)],
+  ['admission-refused', c => isAdmissionRefusal(c.warning)],
   [
     'container-labels',
     hasWarning('container-labels', 'routes-without-key', 'containers-untold', 'weights-need-load'),

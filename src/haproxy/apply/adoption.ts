@@ -71,7 +71,7 @@ function adoptServer(
 /** Adds a saved server if the table does not have it, or has it only under its slot's name. */
 function adoptSaved({ table, layout, nowMs }: AdoptionContext, saved: unknown): void {
   const { pool, name, ip, port, weight, targetState } = (saved ?? {}) as TemplateServer // validated below
-  if (targetState === 'maint') return // a stranger may have its address
+  if (targetState === 'maint') return // an untrusted peer may have its address
   const server = { pool, name, ip, port, weight }
   const areTexts = [pool, name, ip].every(value => typeof value === 'string')
   if (!areTexts || refusalOf({ ...server, host: name }) !== undefined || !layout.hasPool(pool)) return

@@ -1,4 +1,4 @@
-/** The lines of a frontend that treat visitors as strangers: their share of connections, and their headers. */
+/** The lines of a frontend that treat visitors as untrusted: their share of connections, and their headers. */
 import { type BalancerConfig, frontendNameOf, STREAMS_TABLE, VISITORS_TABLE } from '../config/config.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 

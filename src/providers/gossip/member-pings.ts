@@ -10,7 +10,7 @@ import type { PingResult } from '../../memberlist/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { isContainerAgent } from '../../cluster/index.ts'
-import type { GuestRefusal } from '../../messages/index.ts'
+import type { AdmissionRefusal } from '../../messages/index.ts'
 
 /** The pause between two pings. It grows with the silence: after 100 s it is the maximum. */
 const PAUSE_MS_MIN = 250
@@ -85,7 +85,7 @@ export class MemberPings {
     return (pinged.hasFailed ? pinged.last === 'answered' : pinged.isConfirmed) ? 'answers' : 'silent'
   }
 
-  warnings(): GuestRefusal[] {
+  warnings(): AdmissionRefusal[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...this.#members]
       .filter(

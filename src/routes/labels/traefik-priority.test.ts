@@ -28,8 +28,8 @@ function hostWith(routers: Routers, stopped = '') {
     }),
   )
   const claims = routeGroupsOf(containers).map(group => ({ ...group, member: 'lb' }))
-  const guests = { self: 'lb', dashboardHost: undefined, formerHosts: [], usedPools: [] }
-  const { settings } = admit(OWN, { ...guests, claims, refusedByHaproxy: new Map() })
+  const facts = { self: 'lb', dashboardHost: undefined, formerHosts: [], usedPools: [] }
+  const { settings } = admit(OWN, { ...facts, claims, refusedByHaproxy: new Map() })
   const routes = Object.values(settings.frontends).flatMap(frontend => frontend.routes)
   return {
     readingOf: (name: string) => containers.find(container => container.name === name)?.reading,

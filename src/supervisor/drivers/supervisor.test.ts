@@ -681,10 +681,10 @@ test('the command finish gets the status 1 if an earlier agent started the servi
 })
 
 test('a process that has reused the pid of a service is neither adopted nor signalled', async () => {
-  const stranger = spawn('sleep', ['60'])
-  agents.push(stranger)
-  const identity = identify(stranger.pid as number)
-  if (identity === undefined) throw new Error('the stranger is not there')
+  const unrelated = spawn('sleep', ['60'])
+  agents.push(unrelated)
+  const identity = identify(unrelated.pid as number)
+  if (identity === undefined) throw new Error('the unrelated process is not there')
   const first = await supervise()
   await first.detach()
   const record = {

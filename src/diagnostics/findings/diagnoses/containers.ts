@@ -49,7 +49,7 @@ export const CONTAINER_DIAGNOSES = {
             shell`docker logs --tail 50 ${site.container.name}`,
           ],
   },
-  'guest-refused': {
+  'admission-refused': {
     severity: 'wrong',
     sentence: about => (about.site?.reason ? toSentence(about.site.reason) : warningSentence(about)),
     effect: ({ site }) => (site?.reason?.code === 'host-not-listed' ? 'no-site' : undefined),

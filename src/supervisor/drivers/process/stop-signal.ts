@@ -50,7 +50,7 @@ export class StopSignal {
     if (this.#signal === 'SIGKILL' || (hasHandledIt && !this.#isBehindShell && !this.#isForAll))
       return false
     const members = groupMembers(this.#main.pid)
-    if (members.some(({ pid }) => pid === this.#main.pid)) return false // a stranger has the pid now
+    if (members.some(({ pid }) => pid === this.#main.pid)) return false // another process has the pid now
     const orphans = members.filter(({ parent }) => !members.some(({ pid }) => pid === parent))
     for (const orphan of this.#isForAll ? [] : orphans)
       for (const member of [orphan, ...this.#behind(orphan.pid, members)]) this.#sendOnce(member)
