@@ -96,8 +96,17 @@ async function balancerReport(
   supervisor: Supervisor,
   missing: readonly { readonly pool: string; readonly server: ServerReport }[],
 ): Promise<BalancerReport> {
-  const { haproxy, problem, reloads, pools, refused, guards, drifts, missingSettings, lacksAccessLog } =
-    balancing.status()
+  const {
+    haproxy,
+    problem,
+    reloads,
+    pools,
+    refused,
+    detections,
+    drifts,
+    missingSettings,
+    lacksAccessLog,
+  } = balancing.status()
   const sites = balancing.containerSites()
   const openRequests = await readOpenRequests(balancing)
   return {
@@ -140,7 +149,7 @@ async function balancerReport(
       ],
     })),
     refused,
-    guards: guards.map(toSentence),
+    detections: detections.map(toSentence),
     drifts: drifts.map(drift => `${drift.what} was changed by somebody else: ${toSentence(drift)}`),
     advice: missingSettings.map(toSentence),
   }

@@ -58,6 +58,7 @@ const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns
     what: textOf(what),
     why: textOf(reason),
   }),
+  outlier: ({ what }) => ({ who: 'outlier detection', what: textOf(what) }),
   check: ({ pool, server, before, after, reason }) => {
     const what = `${textOf(pool)}: ${textOf(server)} ${textOf(before)} → ${textOf(after)}`
     return { who: 'haproxy', what, why: textOf(reason), how: 'check' }

@@ -124,7 +124,7 @@ class FakeBalancer implements BalancerForDrains {
   countFailed = async () => 0
   minServers = () => this.min
   readmit = () => undefined
-  endPause = () => undefined
+  endEjection = () => undefined
   isSticky = () => this.isStickyPool
   updateServers = () => void this.woken++
 }

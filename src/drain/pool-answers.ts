@@ -28,7 +28,7 @@ export interface BalancerForDrains {
   /** Counts the pool's failed requests since this agent's start. @throws MusterError if HAProxy does not answer */
   countFailed(pool: string): Promise<number>
   /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
-  endPause(pool: string, endpoint: string): void
+  endEjection(pool: string, endpoint: string): void
   /** Lets a failed member's server take traffic again, although it was down. @param endpoint `ip:port` */
   readmit(pool: string, endpoint: string): void
   updateServers(): void
@@ -70,7 +70,7 @@ export class PoolAnswers {
     const server = servers.find(server => server.ip === ip && server.port === port)
     const others = servers.filter(other => other !== server)
     // Only somebody who has just replaced the service asks this. The failures were those of the old one.
-    if (phase === 'in' && server !== undefined) this.#balancer.endPause(pool, formatAddress(server))
+    if (phase === 'in' && server !== undefined) this.#balancer.endEjection(pool, formatAddress(server))
     if (phase === 'close') await this.#balancer.countRequests([formatAddress({ ip, port })], 'close')
     const isDrained = server?.reason.code === 'drained' || server?.reason.code === 'disabled'
     const isLast =

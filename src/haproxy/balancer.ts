@@ -11,7 +11,7 @@ import { BASIC_LOG_FORMAT } from './file/access-log.ts'
 import { hasSharedTables } from './file/peers.ts'
 import { logsToStdout, missingSettings } from './file/retries.ts'
 import {
-  type GuardChange,
+  type DetectionChange,
   type MemberStates,
   type Outlier,
   type PoolLists,
@@ -100,7 +100,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   hasOutliers(): boolean {
-    return this.#parts.reconciler.decisions.guards.some(({ guard }) => guard === 'outlier')
+    return this.#parts.reconciler.decisions.detections.some(({ detector }) => detector === 'outlier')
   }
 
   /** Tells what outlier detection knows about a server. @param endpoint `ip:port` */
@@ -109,7 +109,7 @@ export class Balancer implements AsyncDisposable {
     endpoint: string,
   ): { verdict: Outlier | undefined; isAnswering: boolean } {
     const { reconciler, clock } = this.#parts
-    const outliers = reconciler.decisions.table.guards.outliersOf(pool)
+    const outliers = reconciler.decisions.table.outlierDetection.outliersOf(pool)
     const key = serverKey(pool, endpoint)
     return {
       verdict: outliers?.verdictOf(key),
@@ -142,9 +142,9 @@ export class Balancer implements AsyncDisposable {
     control.markPools('starting', pools).catch(() => undefined) // the next call tries again
   }
 
-  /** Reports when a guard begins or stops acting. */
-  onGuard(listener: (change: GuardChange) => void): () => void {
-    return this.#parts.reconciler.decisions.guardListeners.add(listener)
+  /** Reports when outlier detection finds a fault, and when the fault is over. */
+  onDetection(listener: (change: DetectionChange) => void): () => void {
+    return this.#parts.reconciler.decisions.detectionListeners.add(listener)
   }
 
   /**
@@ -231,12 +231,13 @@ export class Balancer implements AsyncDisposable {
   }
 
   /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
-  endPause(pool: string, endpoint: string): void {
+  endEjection(pool: string, endpoint: string): void {
     const { clock, reconciler } = this.#parts
     const { table } = reconciler.decisions
     const key = table.get(pool, endpoint)?.key
-    if (key === undefined || table.guards.pauseUntilMs(key, clock.nowMs()) === undefined) return
-    table.guards.forget(key)
+    if (key === undefined || table.outlierDetection.ejectedUntilMs(key, clock.nowMs()) === undefined)
+      return
+    table.outlierDetection.forget(key)
     this.wake()
   }
 
@@ -341,7 +342,7 @@ export class Balancer implements AsyncDisposable {
       ),
       lacksAccessLog: reconciler.layout.hasUserTemplate && !logsToStdout(control.loaded),
       drifts: reconciler.drift.reports,
-      guards: reconciler.decisions.guards,
+      detections: reconciler.decisions.detections,
     }
   }
 

@@ -10,7 +10,7 @@ import type { HaproxyProblem } from './config/errors.ts'
 import { backendOf, serverLines } from './file/config-structure.ts'
 import { expectedAnswer, type MissingSetting, usesQueue } from './file/retries.ts'
 import {
-  type GuardReport,
+  type Detection,
   type Liveness,
   NO_SITE_POOL,
   type Reason,
@@ -80,8 +80,8 @@ export interface BalancerStatus {
   readonly missingSettings: readonly MissingSetting[]
   /** A user's template has no `log stdout` line, so the access log stays empty. */
   readonly lacksAccessLog: boolean
-  /** Guards that act now, for example against a flapping server. */
-  readonly guards: readonly GuardReport[]
+  /** The faults that outlier detection sees now, such as a flapping server. */
+  readonly detections: readonly Detection[]
   /** Changes that somebody else has made in HAProxy. The newest is last. */
   readonly drifts: readonly DriftReport[]
 }

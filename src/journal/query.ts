@@ -115,6 +115,7 @@ const SUBJECT_KEYS = [
   'server',
   'actor',
   'guard',
+  'detector',
   'node',
   'from',
   'to',

@@ -12,6 +12,7 @@ export const RECORD_KINDS = [
   'receipt',
   'command',
   'guard',
+  'outlier',
   'check',
   'agent',
   'harm',
@@ -119,12 +120,21 @@ export interface CommandEntry {
   readonly why?: Why | undefined
 }
 
-/** A drain, or a change in how Muster protects a pool. */
+/** Outlier detection has found a fault, or the fault is over. */
+export interface OutlierEntry {
+  readonly kind: 'outlier'
+  /** `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`. */
+  readonly detector: string
+  readonly what: string
+  readonly pool: string
+  readonly server?: string | undefined
+  readonly why?: Readonly<Record<string, unknown>>
+}
+
+/** A drain, or a stop that has waited for its pool. */
 export interface GuardEntry {
   readonly kind: 'guard'
-  /**
-   * `drain`, `last server`, `min_servers`, `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.
-   */
+  /** `drain`, `last server` or `min_servers`. */
   readonly guard: string
   /** The event as a text, for example `drained by root@lb-1`. */
   readonly what: string
@@ -200,6 +210,7 @@ export type JournalEntry =
   | ReceiptEntry
   | CommandEntry
   | GuardEntry
+  | OutlierEntry
   | CheckEntry
   | AgentEntry
 

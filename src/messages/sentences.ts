@@ -3,7 +3,7 @@
  * A sentence with fields is a function. It must not throw if a field is missing: write `list?.[0]`.
  */
 import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
-import type { GuardReport } from '../pool/index.ts'
+import type { Detection } from '../pool/index.ts'
 import { ADDRESS_SENTENCES } from './addresses.ts'
 import type { CodedMessage, Sentences, TrafficNeed } from './codes.ts'
 import { CONTAINER_SENTENCES } from './containers.ts'
@@ -54,7 +54,7 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   alive: "alive; in traffic while HAProxy's checks pass",
   unchecked: 'alive, waits for its first good check',
   unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
-  'held-out': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
+  'ejected-flapping': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
   ejected: ({ cause }) => say`it ${outlierFault(cause)}, while others answer`,
   outdated: 'its host has missed a deploy; muster restart there admits it again',
   'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
@@ -398,8 +398,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'balancer-problem': ({ message }) => say`HAProxy cannot be updated: ${message}`,
 }
 
-/** Explains what a guard of a pool does now. */
-export const GUARDS: Sentences<GuardReport, 'guard'> = {
+/** Explains a fault that outlier detection sees. */
+export const DETECTIONS: Sentences<Detection, 'detector'> = {
   flapping: ({ server, forMs }) => say`${server} failed too often; traffic resumes in ${age(forMs)}`,
   outlier: ({ server, pool, cause, isEjected, isConfirmed }) => {
     const traffic = isEjected

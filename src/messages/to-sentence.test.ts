@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { DRIFTS, GUARDS, REASONS, SETTINGS } from './sentences.ts'
+import { DRIFTS, DETECTIONS, REASONS, SETTINGS } from './sentences.ts'
 import { toSentence } from './to-sentence.ts'
 
 const sentenceOf = (message: unknown) => toSentence(message as never)
@@ -14,7 +14,7 @@ test('a part of a sentence is left out if its field is missing, but not if it is
 
 test('a sentence shows where a field that it needs is missing', () => {
   expect(sentenceOf({ code: 'killed' })).toBe('killed by (unknown)')
-  expect(sentenceOf({ code: 'held-out', forMs: 'soon' })).toMatch(/resumes in \(unknown\)$/)
+  expect(sentenceOf({ code: 'ejected-flapping', forMs: 'soon' })).toMatch(/resumes in \(unknown\)$/)
 })
 
 test('an unknown code is quoted, even if it is the name of a method of all objects', () => {
@@ -42,7 +42,7 @@ test('each code gives one short, printable line, whatever its fields contain', (
     fc.jsonValue({ maxDepth: 2 }),
     fc.constant(undefined),
   )
-  const tables = { code: REASONS, guard: GUARDS, setting: SETTINGS, outcome: DRIFTS }
+  const tables = { code: REASONS, detector: DETECTIONS, setting: SETTINGS, outcome: DRIFTS }
   const codes = Object.entries(tables).flatMap(([key, table]) =>
     Object.keys(table).map(code => [key, code] as const),
   )

@@ -1,18 +1,18 @@
 import type { Log, LogFields } from '../base/index.ts'
 import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
-import type { GuardReport } from '../pool/index.ts'
+import type { Detection } from '../pool/index.ts'
 import type { CodedMessage } from './codes.ts'
-import { DRIFTS, GUARDS, REASONS, SETTINGS } from './sentences.ts'
+import { DRIFTS, DETECTIONS, REASONS, SETTINGS } from './sentences.ts'
 import { ifKnown, quoteLine } from './text.ts'
 
-type Message = CodedMessage | GuardReport | MissingSetting | Pick<DriftReport, 'outcome'>
+type Message = CodedMessage | Detection | MissingSetting | Pick<DriftReport, 'outcome'>
 type Fields = Readonly<Record<string, unknown>>
 type Sentence = string | ((message: never) => string)
 
 /** Maps the field that has the code of a message to the sentences for such codes. */
 const TABLES: Readonly<Record<string, Readonly<Record<string, Sentence>>>> = {
   code: REASONS,
-  guard: GUARDS,
+  detector: DETECTIONS,
   setting: SETTINGS,
   outcome: DRIFTS,
 }
@@ -70,9 +70,9 @@ function lookUp(fields: Fields): Sentence | undefined {
   return undefined
 }
 
-function isKnown(value: unknown): value is CodedMessage | GuardReport {
-  const { code, guard } = fieldsOf(value)
-  return lookUp({ code, guard }) !== undefined
+function isKnown(value: unknown): value is CodedMessage | Detection {
+  const { code, detector } = fieldsOf(value)
+  return lookUp({ code, detector }) !== undefined
 }
 
 function fieldsOf(value: unknown): Fields {

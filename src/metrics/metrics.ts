@@ -29,7 +29,7 @@ export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
 /** A slow reading shortens the pause after it, but not below this. */
 const PAUSE_MS_MIN = 500
 const VISITORS_SECONDS = 3
-/** A server that gets no traffic, such as one that a guard holds out, keeps its series for this long. */
+/** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
 const SERIES_KEPT_MS = 600_000
 /** In a very large site, the other servers have no answer times. */
 const TIMED_SERVERS_MAX = 1_000

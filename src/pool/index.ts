@@ -14,7 +14,12 @@ export {
   RECORDS_MAX,
   USER_CHARACTERS_MAX,
 } from './drain-records.ts'
-export { type GuardChange, guardChanges, type GuardedPool, type GuardReport } from './guards.ts'
+export {
+  type DetectionChange,
+  detectionChanges,
+  type DetectionSettings,
+  type Detection,
+} from './outlier-detection.ts'
 export { isBusy, type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
 export { matchesName, memberOf, type NamedServer, resolveServer, toNamedServer } from './names.ts'
 export type { TargetState } from './server.ts'

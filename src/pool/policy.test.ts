@@ -24,7 +24,7 @@ const at: DecisionContext = {
   currentServing: 1,
   unreadList: undefined,
   hasSuccessor: false,
-  pauseUntilMs: undefined,
+  ejectedUntilMs: undefined,
   wasMemberKnown: true,
   halfClaimedAtMs: undefined,
 }
@@ -154,12 +154,12 @@ test('the reason for a plain server is never that it was announced', () => {
       expect(decisionOn({ state: 'plain', probesPlain, isProven }).reason.code).not.toBe('announced')
 })
 
-test('a flapping server is drained until its pause is over, unless it is the last one', () => {
-  const held = decisionOn({ pauseUntilMs: 110_000 })
+test('a flapping server is drained until its ejection is over, unless it is the last one', () => {
+  const ejected = decisionOn({ ejectedUntilMs: 110_000 })
   expect(held).toMatchObject({ targetState: 'drain', recheckAtMs: 110_000 })
-  expect(held.reason).toEqual({ code: 'held-out', forMs: 10_000 })
-  expect(stateOf({ pauseUntilMs: 110_000, othersServing: 0 })).toBe('ready')
-  expect(stateOf({ pauseUntilMs: 110_000, isProven: false })).toBe('entering')
+  expect(ejected.reason).toEqual({ code: 'ejected-flapping', forMs: 10_000 })
+  expect(stateOf({ ejectedUntilMs: 110_000, othersServing: 0 })).toBe('ready')
+  expect(stateOf({ ejectedUntilMs: 110_000, isProven: false })).toBe('entering')
 })
 
 test('a server of a failed member that HAProxy does not check is taken out after two failed probes', () => {

@@ -33,8 +33,8 @@ export interface DecisionContext {
    * started. Undefined until then.
    */
   readonly halfClaimedAtMs: number | undefined
-  /** The end of the server's pause, if it went down too often. */
-  readonly pauseUntilMs: number | undefined
+  /** The end of the server's ejection, if it went down too often. */
+  readonly ejectedUntilMs: number | undefined
   /** Defined if the server hangs or fails. */
   readonly outlier?: Outlier | undefined
   /** The line of the user's template that has the server with `disabled`. */
@@ -114,7 +114,7 @@ function decideByLiveness(server: Readonly<Server>, context: DecisionContext): D
 
 function decideAlive(server: Readonly<Server>, context: DecisionContext): Decision {
   const { wanted, isProven } = server
-  const { pauseUntilMs, nowMs } = context
+  const { ejectedUntilMs, nowMs } = context
   if (wanted.state === 'draining') return keep('drain', wanted.drain ?? { code: 'draining' })
   const list = wanted.source?.list
   if (list !== undefined && context.isDoubted === true)
@@ -125,10 +125,10 @@ function decideAlive(server: Readonly<Server>, context: DecisionContext): Decisi
       return keep('entering', { code: 'unproven' })
     return { ...keep('entering', { code: 'list-new', list }), recheckAtMs: startedMs }
   }
-  if (pauseUntilMs !== undefined && context.othersServing > 0) {
+  if (ejectedUntilMs !== undefined && context.othersServing > 0) {
     // The server is drained, not removed. So sticky clients stay, and HAProxy needs no reload.
-    const reason = { code: 'held-out', forMs: pauseUntilMs - nowMs } as const
-    return { ...keep('drain', reason), recheckAtMs: pauseUntilMs }
+    const reason = { code: 'ejected-flapping', forMs: ejectedUntilMs - nowMs } as const
+    return { ...keep('drain', reason), recheckAtMs: ejectedUntilMs }
   }
   if (list !== undefined) return keep('ready', { code: 'listed', list })
   if (wanted.state === 'ready') return keep('ready', { code: 'announced' })

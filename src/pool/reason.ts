@@ -24,7 +24,7 @@ type Cause =
   /** The server waits for this agent's first good probe. `problem`: why the last one failed. */
   | { readonly code: 'unproven'; readonly problem?: string }
   /** The server failed too often in a short time. It gets no traffic for `forMs`. */
-  | { readonly code: 'held-out'; readonly forMs: number }
+  | { readonly code: 'ejected-flapping'; readonly forMs: number }
   /** The server hangs or fails, while others of its pool answer. */
   | { readonly code: 'ejected'; readonly cause: Outlier['cause'] }
   /** An operator has drained the server's host, which stops the server when another host has replaced it. */

@@ -1,5 +1,5 @@
 import { formatAddress, groupBy } from '../base/index.ts'
-import { Guards } from './guards.ts'
+import { OutlierDetection } from './outlier-detection.ts'
 import { memberOf } from './names.ts'
 import { canSpare, decide, type DecisionContext, DETECTION_MS, FAILED_PROBES_MAX } from './policy.ts'
 import {
@@ -41,7 +41,7 @@ export interface Decided {
 
 /** Stores the state of all servers in the cluster and HAProxy, and decides which get traffic. */
 export class ServerTable {
-  readonly guards = new Guards()
+  readonly outlierDetection = new OutlierDetection()
   /** By pool. Other pools have only servers of members. */
   lists: ReadonlyMap<string, PoolLists> = new Map()
   /** Finds the line of a user's template that has a server with `disabled`. */
@@ -118,11 +118,11 @@ export class ServerTable {
       const isDown = now?.isUp === false && now.admin !== 'maint' // in maintenance, `isUp` is false
       // If a withdrawn server has failed, `#setLiveness` has already called `recordFailure`.
       const hasFailed = isDown && isInTraffic(server) && server.liveness !== 'withdrawn'
-      if (hasFailed && !this.guards.isBusy(server.key)) failed.push(server)
+      if (hasFailed && !this.outlierDetection.isBusy(server.key)) failed.push(server)
       const isReady = server.decision.targetState === 'ready' && now?.admin === 'ready'
       if (isReady && before !== undefined && now.isUp !== before.isUp && before.admin !== 'maint') {
         changed.push(server)
-        if (isDown && !this.guards.isBusy(server.key)) server.downs++
+        if (isDown && !this.outlierDetection.isBusy(server.key)) server.downs++
       }
       server.observed = now
       server.downSinceMs = isDown ? (server.downSinceMs ?? nowMs) : undefined
@@ -138,7 +138,7 @@ export class ServerTable {
     for (const [pool, servers] of groupBy(failed, server => server.wanted.pool)) {
       // If half of a pool goes down at once, the likely cause is the network, not the servers.
       const isNetwork = servers.length > 1 && servers.length * 2 >= (inTraffic.get(pool) ?? 0)
-      if (!isNetwork) for (const { key } of servers) this.guards.recordFailure(key, nowMs)
+      if (!isNetwork) for (const { key } of servers) this.outlierDetection.recordFailure(key, nowMs)
     }
     return changed
   }
@@ -160,15 +160,15 @@ export class ServerTable {
       server => isServing(server) && !this.#isDoubted(server) && server.wanted.state !== 'draining',
     )
     const sizes = this.#count(server => server.wanted.state !== 'draining')
-    const pausesLeftByPool = this.#pausesMax()
+    const ejectionsLeftByPool = this.#ejectionsMax()
     const removed: Server[] = []
     let recheckAtMs = Number.POSITIVE_INFINITY
     for (const server of this.#servers.values()) {
       const { pool, name } = server.wanted
       const wasServing = isServing(server)
       const owner = owners.get(server.endpoint)
-      const mayPause = (pausesLeftByPool.get(pool) ?? 0) > 0
-      const outlier = this.guards.outliersOf(pool)?.verdictOf(server.key)
+      const mayEject = (ejectionsLeftByPool.get(pool) ?? 0) > 0
+      const outlier = this.outlierDetection.outliersOf(pool)?.verdictOf(server.key)
       // HAProxy does not check a server in maintenance, so it would not see a break.
       if (outlier?.isEjected && outlier.isConfirmed) server.lastDownMs = nowMs
       const decision = decide(server, {
@@ -184,14 +184,14 @@ export class ServerTable {
         hasSuccessor: membersWithNewServers.has(poolMemberKey(server)),
         wasMemberKnown: !this.#neverClaimedKeys.has(server.key),
         halfClaimedAtMs: this.#halfClaimedAtMs,
-        pauseUntilMs: mayPause ? this.guards.pauseUntilMs(server.key, nowMs) : undefined,
+        ejectedUntilMs: mayEject ? this.outlierDetection.ejectedUntilMs(server.key, nowMs) : undefined,
         disabledAt: this.disabledAt?.(server.wanted),
         nowMs,
         joinedAtMs,
         drainTimeoutMs,
       })
       server.decision = decision
-      if (decision.reason.code === 'held-out') add(pausesLeftByPool, pool, -1)
+      if (decision.reason.code === 'ejected-flapping') add(ejectionsLeftByPool, pool, -1)
       server.drainingSinceMs =
         decision.isLeaving === true ? (server.drainingSinceMs ?? nowMs) : undefined
       recheckAtMs = Math.min(recheckAtMs, decision.recheckAtMs ?? recheckAtMs)
@@ -201,9 +201,9 @@ export class ServerTable {
     }
     for (const { key, wanted } of removed) {
       this.#servers.delete(key)
-      this.guards.outliersOf(wanted.pool)?.forget(key)
+      this.outlierDetection.outliersOf(wanted.pool)?.forget(key)
     }
-    this.guards.setWeights(this.all())
+    this.outlierDetection.setWeights(this.all())
     return { servers: this.snapshot(), removed, recheckAtMs }
   }
 
@@ -270,7 +270,7 @@ export class ServerTable {
   #setLiveness(server: Server, liveness: Server['liveness'], nowMs: number): void {
     const wasReady =
       server.liveness === 'alive' && server.wanted.state === 'ready' && isInTraffic(server)
-    if (liveness === 'withdrawn' && wasReady) this.guards.recordFailure(server.key, nowMs)
+    if (liveness === 'withdrawn' && wasReady) this.outlierDetection.recordFailure(server.key, nowMs)
     if (server.liveness !== liveness) server.livenessSinceMs = nowMs
     server.liveness = liveness
   }
@@ -307,8 +307,8 @@ export class ServerTable {
     return new Set(this.all().filter(isNew).map(poolMemberKey))
   }
 
-  /** Returns how many flapping servers of each pool may pause at once: a third, at least one. */
-  #pausesMax(): Map<string, number> {
+  /** Returns how many flapping servers of each pool may be ejected at once: a third, at least one. */
+  #ejectionsMax(): Map<string, number> {
     const sizes = [...this.#count(() => true)]
     return new Map(sizes.map(([pool, size]) => [pool, Math.max(1, Math.floor(size / 3))]))
   }

@@ -200,6 +200,6 @@ export class Scaling {
 /** Counts the servers that run. In an overload, a server's backlog of connections can overflow, so that its checks fail. */
 function runningIn(servers: readonly ServerStatus[]): number {
   const isOverloaded = ({ liveness, reason }: ServerStatus) =>
-    liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'held-out')
+    liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'ejected-flapping')
   return servers.filter(server => server.state === 'ready' || isOverloaded(server)).length
 }

@@ -11,7 +11,7 @@ describe('the losses of a balancer', () => {
       name,
       ip: '10.0.0.1',
       port: Number(name.split(':')[1]),
-      ...(state === 'held-out' ? { state: 'drain', reason: { code: state } } : { state }),
+      ...(state === 'ejected-flapping' ? { state: 'drain', reason: { code: state } } : { state }),
     }))
     return lossesIn([{ name: 'web', servers }], scaled)
   }
@@ -25,9 +25,9 @@ describe('the losses of a balancer', () => {
     expect(lossesOf({ 'a:1': 'down', 'a:2': 'down', 'b:1': 'down', 'b:2': 'ready' })).toEqual(['a'])
   })
 
-  test('a replica that the balancer holds out, because it fails again and again, is lost too', () => {
-    expect(lossesOf({ 'a:1': 'held-out', 'b:1': 'ready' })).toEqual(['a:1'])
-    expect(lossesOf({ 'a:1': 'held-out', 'b:1': 'down', 'b:2': 'ready' })).toEqual([])
+  test('a replica that the balancer ejects, because it fails again and again, is lost too', () => {
+    expect(lossesOf({ 'a:1': 'ejected-flapping', 'b:1': 'ready' })).toEqual(['a:1'])
+    expect(lossesOf({ 'a:1': 'ejected-flapping', 'b:1': 'down', 'b:2': 'ready' })).toEqual([])
   })
 
   test('a host is not lost because its first server is just being put into HAProxy', () => {

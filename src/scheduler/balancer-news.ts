@@ -93,9 +93,9 @@ export function lossesIn(
   return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]
 }
 
-/** A server that fails its checks again and again is held out for minutes. */
+/** A server that fails its checks again and again is ejected for minutes. */
 function isFailing(server: Server): boolean {
-  return isDown(server) || server.reason?.code === 'held-out'
+  return isDown(server) || server.reason?.code === 'ejected-flapping'
 }
 
 /** A new server is also `down`, until HAProxy has got it. */

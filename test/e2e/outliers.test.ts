@@ -55,7 +55,7 @@ async function untilReplaced(lb: TierAgent, url: string, count: number): Promise
   )
 }
 
-const guardsOf = async (lb: TierAgent) => (await lb.status()).balancer?.guards?.join() ?? ''
+const detectionsOf = async (lb: TierAgent) => (await lb.status()).balancer?.detections?.join() ?? ''
 
 test.concurrent.each([
   ['block', 'accepts requests and answers none', 'it hung', {}],
@@ -67,7 +67,7 @@ test.concurrent.each([
   const [url = ''] = await untilServing(lb, 2)
   await using _ = loadOn(tier, { ratePerSecond: 20, timeoutMs: 2_000 })
   void get(url + path).catch(() => undefined)
-  await until(async () => (await guardsOf(lb)).includes(`${fault}: it gets no new requests`))
+  await until(async () => (await detectionsOf(lb)).includes(`${fault}: it gets no new requests`))
   expect(JSON.stringify(await apiRequest(lb.socket, 'GET /v1/why'))).toContain('"code":"outlier"')
   await untilReplaced(lb, url, 2)
   const services = (await Promise.all(hosts.map(host => host.status()))).flatMap(

@@ -247,7 +247,7 @@ test.concurrent('a server that was kept out after many crashes gets requests rig
       if (isReady && pid !== undefined) await tier.signal(pid, 'KILL').catch(() => undefined) // it may have ended
       return servers
     },
-    servers => servers.some(({ why }) => why?.code === 'held-out'),
+    servers => servers.some(({ why }) => why?.code === 'ejected-flapping'),
   )
   site.load.killEnds()
   expect(await tier.ask(web, 'restart', 'web')).toContain('gets requests of pool web')

@@ -10,7 +10,7 @@ import type {
   ServiceFacts,
 } from '../../src/diagnostics/findings/facts.ts'
 import { DIAGNOSES } from '../../src/diagnostics/findings/diagnoses/table.ts'
-import { DRIFTS, GUARDS, REASONS, SETTINGS } from '../../src/messages/sentences.ts'
+import { DRIFTS, DETECTIONS, REASONS, SETTINGS } from '../../src/messages/sentences.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString()
@@ -97,7 +97,7 @@ export const BALANCER = {
   reloads: 0,
   drifts: [],
   missingSettings: [],
-  guards: [],
+  detections: [],
 }
 export const FACTS: Facts = {
   searchTerm: 'web-2',
@@ -157,7 +157,7 @@ export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more }
 
 /** Replaces every sentence of the tables by a random word while `work` runs. */
 export async function withRandomSentences<T>(work: () => T | Promise<T>): Promise<T> {
-  const tables: Record<string, unknown>[] = [REASONS, GUARDS, SETTINGS, DRIFTS]
+  const tables: Record<string, unknown>[] = [REASONS, DETECTIONS, SETTINGS, DRIFTS]
   const before = [...tables, DIAGNOSES].map(table => [table, { ...table }] as const)
   const randomWord = () => Math.random().toString(36).slice(2)
   for (const table of tables) for (const code of Object.keys(table)) table[code] = randomWord

@@ -226,8 +226,8 @@ export class Balancing implements BalancerForDrains {
     return this.#deps.providers.reports().filter(isUsed)
   }
 
-  endPause(pool: string, endpoint: string): void {
-    this.balancer.endPause(pool, endpoint)
+  endEjection(pool: string, endpoint: string): void {
+    this.balancer.endEjection(pool, endpoint)
   }
 
   readmit(pool: string, endpoint: string): void {
@@ -306,7 +306,7 @@ export async function startBalancing(
   journalWriter.recordMissedChanges(balancer.status())
   scope.defer(balancer.onReceipt(receipt => journalWriter.recordReceipt(receipt)))
   scope.defer(balancer.onCheck(change => journalWriter.recordCheck(change)))
-  scope.defer(balancer.onGuard(change => journalWriter.recordGuard(change)))
+  scope.defer(balancer.onDetection(change => journalWriter.recordDetection(change)))
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.endpointsOf(server)
   const longSessions = () => haproxy.longSessions(paths, clock)

@@ -36,7 +36,7 @@ export function reportLostHosts(node: NewNode, balancing: Balancing | undefined)
   const onChange = (listener: () => void) => {
     const stops = [
       balancer.onCheck(listener),
-      balancer.onGuard(listener),
+      balancer.onDetection(listener),
       balancer.onReceipt(listener),
       drains.onChange(listener),
     ]

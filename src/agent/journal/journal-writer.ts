@@ -19,7 +19,7 @@ import {
   type RecordedReceipt,
   type ReceiptChange,
 } from '../../journal/index.ts'
-import type { GuardChange, Reason } from '../../pool/index.ts'
+import type { DetectionChange, Reason } from '../../pool/index.ts'
 import type { BalancerStatus, CheckChange, ServerStatus } from '../../haproxy/index.ts'
 import { type Engine, isMemberEvent, type SerfEvent, type SerfMember } from '../../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
@@ -82,10 +82,10 @@ export class JournalWriter {
     this.journal.append({ kind: 'check', ...check, ...reasonFields(check.reason) })
   }
 
-  recordGuard(change: GuardChange): void {
-    const { isActing, guard, pool, server } = change
+  recordDetection(change: DetectionChange): void {
+    const { isActing, detector, pool, server } = change
     const what = isActing ? toSentence(change) : `over: ${toSentence(change)}`
-    this.journal.append({ kind: 'guard', guard, what, pool, server, why: { ...change } })
+    this.journal.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
   }
 
   /**

@@ -20,7 +20,7 @@ export const isoTime = z.iso.datetime()
 
 export const Why = z
   .object({
-    code: text.describe('For example `held-out`. Programs compare it, not the sentence.'),
+    code: text.describe('For example `ejected-flapping`. Programs compare it, not the sentence.'),
     get also() {
       return Why.optional().describe('A second reason, or advice.')
     },

@@ -7,6 +7,7 @@ export const HISTORY_KINDS = [
   'receipt',
   'command',
   'guard',
+  'outlier',
   'check',
   'agent',
   'harm',

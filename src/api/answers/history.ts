@@ -63,15 +63,23 @@ export const CommandRecord = record('command', {
 }).describe('Somebody gave a command.')
 
 export const GuardRecord = record('guard', {
-  guard: text.describe(
-    '`drain`, `last server`, `min_servers`, `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.',
-  ),
+  guard: text.describe('`drain`, `last server` or `min_servers`.'),
   what: text.describe('The event as a text, for example `drained by root@lb-1`.'),
   reason: text.optional(),
   pool: text.optional(),
   server: text.optional(),
   why: z.record(text, z.unknown()).optional().describe('The values in `what`, by name.'),
-}).describe('A drain, or a change in how Muster protects a pool, for example from a flapping server.')
+}).describe('A drain, or a stop that has waited for its pool.')
+
+export const OutlierRecord = record('outlier', {
+  detector: text.describe(
+    '`flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.',
+  ),
+  what: text.describe('The fault as a sentence. At its end, the sentence begins with `over:`.'),
+  pool: text,
+  server: text.optional(),
+  why: z.record(text, z.unknown()).optional().describe('The values in `what`, by name.'),
+}).describe('Outlier detection has found a fault, or the fault is over.')
 
 export const CheckRecord = record('check', {
   pool: text,
@@ -119,6 +127,7 @@ export const HistoryRecord = z
     ReceiptRecord,
     CommandRecord,
     GuardRecord,
+    OutlierRecord,
     CheckRecord,
     AgentRecord,
     HarmRecord,

@@ -81,9 +81,9 @@ export const BalancerReport = z.object({
   refused: integer
     .optional()
     .describe("Number of invalid endpoints and tags since the agent's start. The log has the reasons."),
-  guards: texts
+  detections: texts
     .optional()
-    .describe('Sentences about how Muster protects pools now, for example from a flapping server.'),
+    .describe('Sentences about the faults that outlier detection sees now, such as a flapping server.'),
   drifts: texts
     .optional()
     .describe('Sentences about changes that somebody else made in HAProxy. The newest is last.'),

@@ -29,7 +29,7 @@ export type WhyFact = Infer<typeof WhyFact>
 export const WhyEvidence = z
   .object({
     from: text.describe(
-      'The source: `process`, `readiness`, `gossip`, `haproxy`, `traffic`, `drain`, `guard`, `replicas`, `balancer` or `ring`.',
+      'The source: `process`, `readiness`, `gossip`, `haproxy`, `traffic`, `drain`, `outlier`, `replicas`, `balancer` or `ring`.',
     ),
     about: text.describe('The server, member or service that the facts describe.'),
     seenBy: text.describe('The node that reported the facts.'),

@@ -15,7 +15,10 @@ export const command: CommandSpec = {
     option('--at <TIME>', `show the pools at this time: ${TIME_EXAMPLES}`),
     option('--since <TIME>', 'only records since this time'),
     option('--until <TIME>', 'only records until this time'),
-    option('--kind <KINDS>', 'only some of member,service,receipt,command,guard,check,agent,harm'),
+    option(
+      '--kind <KINDS>',
+      'only some of member,service,receipt,command,guard,outlier,check,agent,harm',
+    ),
     option('-n, --number <COUNT>', 'only the newest records (default: 50, or 10000 with --since)'),
   ],
   notes: 'With a name, only records about this member, server, pool, service or address.',

@@ -126,7 +126,7 @@ function sinkTable(sinks: readonly SinkReport[]): string {
 }
 
 function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[] {
-  const { haproxy, pools, certificates = [], guards = [], drifts = [] } = balancer
+  const { haproxy, pools, certificates = [], detections = [], drifts = [] } = balancer
   const pid = haproxy.pid === undefined ? '' : `  pid ${haproxy.pid}`
   const parts = [
     `haproxy ${haproxy.version ?? ''}  ${haproxy.state}${pid}  reloads: ${haproxy.reloads}`,
@@ -183,7 +183,7 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
   }
   if (certificates.length > 0) parts.push(certificateTable(certificates))
   const notes = [
-    ...guards.map(sentence => `guard: ${sentence}`),
+    ...detections.map(sentence => `outlier detection: ${sentence}`),
     ...drifts.map(sentence => `drift: ${sentence}`),
   ]
   if (notes.length > 0) parts.push(notes.join('\n'))

@@ -1,7 +1,7 @@
 /** Groups facts into cases, and answers the questions about a case that rules and sentences share. */
 import type { AddressReport, HistoryRecord, WhySeverity } from '../../api/index.ts'
 import { isBalancer, unreadyPoolsIn, poolsIn } from '../../cluster/index.ts'
-import { type GuardReport, isListed, memberOf, toNamedServer } from '../../pool/index.ts'
+import { type Detection, isListed, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { Warning } from '../../messages/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
 import type { Replicas } from '../../scaling/index.ts'
@@ -39,8 +39,8 @@ export interface Case {
   /** True if the pool has a member, even if the member is not ready. */
   readonly hasMembers?: boolean
   readonly warning?: Warning | undefined
-  /** A guard that protects the pool now, for example from a slow server. */
-  readonly guard?: GuardReport | undefined
+  /** A fault that outlier detection sees now, for example from a slow server. */
+  readonly detection?: Detection | undefined
 }
 
 /**
@@ -57,8 +57,8 @@ export function makeCases(facts: Facts): Case[] {
     used.add(member).add(service)
     const drain = findDrain(facts, server, member)
     const warning = findWarning(facts, member, service)
-    const guard = facts.balancer?.guards.find(
-      guard => guard.server === server?.name && guard.pool === server?.pool,
+    const detection = facts.balancer?.detections.find(
+      detection => detection.server === server?.name && detection.pool === server?.pool,
     )
     const site = server && sitesByServer.get(`${server.pool} ${server.address}`)
     used.add(site)
@@ -71,7 +71,7 @@ export function makeCases(facts: Facts): Case[] {
       site,
       drain,
       warning,
-      guard,
+      detection,
     }
   }
   const serverCases = servers.map(server => {
@@ -152,7 +152,7 @@ export function haproxyState({
 /** Returns the report that the pool of a server in traffic answers nothing. Only its balancer has that. */
 export function silentPool({ facts, server }: Case) {
   if (server?.state !== 'ready' || server.balancer !== facts.node) return undefined
-  const silent = facts.balancer?.guards.filter(report => report.guard === 'silent pool')
+  const silent = facts.balancer?.detections.filter(report => report.detector === 'silent pool')
   return silent?.find(({ pool }) => pool === server.pool)
 }
 

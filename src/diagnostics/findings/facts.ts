@@ -17,7 +17,7 @@ import {
   text,
 } from '../../codec/index.ts'
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
-import type { GuardReport, Reason, Source } from '../../pool/index.ts'
+import type { Detection, Reason, Source } from '../../pool/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
 import type { Replicas } from '../../scaling/index.ts'
 import type { ServiceReason } from '../../supervisor/index.ts'
@@ -195,8 +195,8 @@ export interface BalancerFacts {
   readonly drifts: readonly (Omit<DriftReport, 'atMs'> & { readonly agoMs: number })[]
   /** Settings that the template lacks. */
   readonly missingSettings: readonly MissingSetting[]
-  /** The guards that currently change how servers get traffic. */
-  readonly guards: readonly GuardReport[]
+  /** The detections that currently change how servers get traffic. */
+  readonly detections: readonly Detection[]
 }
 
 /** The ring, as this node sees it. */

@@ -124,7 +124,7 @@ const SITUATIONS: readonly Situation[] = [
       ...server({
         state: 'drain',
         reason: 'it failed too often; traffic resumes in 9 s',
-        why: 'held-out',
+        why: 'ejected-flapping',
       }),
     },
     ['pool web', 'it failed too often; traffic resumes in 9 s'],
@@ -135,7 +135,7 @@ const SITUATIONS: readonly Situation[] = [
     {
       balancer: {
         ...BALANCER,
-        guards: [{ guard: 'slow server', pool: 'web', server: 'web-2', share: 0.5 }],
+        detections: [{ detector: 'slow server', pool: 'web', server: 'web-2', share: 0.5 }],
       },
     },
     ['pool web', 'half'],
@@ -591,7 +591,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'mass-disappearance',
     'wrong',
-    balancer({ guards: [{ guard: 'mass disappearance', pool: 'web', failed: 2, of: 2 }] }),
+    balancer({ detections: [{ detector: 'mass disappearance', pool: 'web', failed: 2, of: 2 }] }),
     ['2 of 2 servers', 'pool web'],
   ],
   ['journal', 'wrong', node({ journalProblem: 'the disk is full' }), ['lb-1', 'the disk is full']],
@@ -711,7 +711,7 @@ test('a server that is drained and fails its checks has both findings; two repor
 })
 
 test('doctor has one line for a crashing service and its server; muster why has all findings', () => {
-  const paused = { state: 'drain', why: 'held-out', reason: 'traffic resumes in 8 s' } as const
+  const paused = { state: 'drain', why: 'ejected-flapping', reason: 'traffic resumes in 8 s' } as const
   const looping = service({ restarts: 3, stateAgeMs: 2_000 }, server(paused))
   const [found, ...others] = findingsOf(withFacts({ ...looping, searchTerm: undefined }))
   expect(sentenceOf(found as Finding)).toMatch(/, 3 restarts so far \(traffic resumes in 8 s\)$/)
@@ -829,7 +829,7 @@ test("an operator's reason never adds or changes a finding", () => {
     })
   const plain = found('x')
   for (const reason of [
-    'held out for a test; nobody claimed it',
+    'ejected for a test; nobody claimed it',
     'must keep 1',
     'has not been joined',
     'over: ENOSPC',

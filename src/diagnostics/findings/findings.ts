@@ -179,8 +179,8 @@ function nodeFindings(
   poolFindings: readonly Finding[],
   cases: readonly Case[],
 ): Finding[] {
-  const guard = facts.balancer?.guards.find(report => report.guard === 'mass disappearance')
-  const nodeCase: Case = { facts, name: facts.node, guard }
+  const detection = facts.balancer?.detections.find(report => report.detector === 'mass disappearance')
+  const nodeCase: Case = { facts, name: facts.node, detection }
   // The sentence of `haproxy-down` already contains the problem.
   const problem = isHaproxyDown(nodeCase) ? undefined : facts.balancer?.problem
   const warningCases = [...(problem === undefined ? [] : [problem]), ...facts.cluster.warnings].map(

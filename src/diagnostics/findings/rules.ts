@@ -146,7 +146,7 @@ const isLeaving = (c: Case) =>
   !isLostByList(c) &&
   c.server.why !== 'ejected'
 /** True if the server is drained for a while, because it failed too often. */
-const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'held-out'
+const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'ejected-flapping'
 /** True if no member announces the server. A list that is unread has its own finding. */
 const isUnclaimed = ({ server }: Case) =>
   server?.why?.startsWith('unclaimed') === true && server.why !== 'unclaimed-unread'
@@ -217,7 +217,10 @@ export const RULES: readonly Rule[] = [
   ['haproxy-down', c => c.server?.balancer === c.facts.node && isHaproxyDown(c)],
   ['changed-by-hand', isChangedByHand],
   ['pool-silent', c => silentPool(c) !== undefined],
-  ['outlier', c => (c.guard?.guard === 'outlier' && !silentPool(c)) || c.server?.why === 'ejected'],
+  [
+    'outlier',
+    c => (c.detection?.detector === 'outlier' && !silentPool(c)) || c.server?.why === 'ejected',
+  ],
   ['flapping', c => isPaused(c) && !isCrashLoop(c)], // it failed too often
   ['unclaimed', isUnclaimed],
   ['stands-by', standsBy],
@@ -234,7 +237,7 @@ export const RULES: readonly Rule[] = [
   ['crash-loop', isCrashLoop],
   ['replaced', c => c.service?.replacement !== undefined],
   ['weight-zero', c => isReady(c) && (c.server?.weight === 0 || c.server?.haproxyWeight === 0)],
-  ['slow', c => c.guard?.guard === 'slow server'],
+  ['slow', c => c.detection?.detector === 'slow server'],
   ['flapping', c => isFlappingInHaproxy(c) || recentFailures(c) >= FLAPS_MIN],
   ['errors', hasErrors],
   ['silent', c => c.member !== undefined && c.facts.silent.includes(c.member.name)],
@@ -306,7 +309,7 @@ export const NODE_RULES: readonly Rule[] = [
   ['cut-off', hasWarning('cut-off')],
   ['alone', isAlone],
   ['partition', isPartition],
-  ['mass-disappearance', c => c.guard?.guard === 'mass disappearance'],
+  ['mass-disappearance', c => c.detection?.detector === 'mass disappearance'],
   ['key-mismatch', hasWarning('key-mismatch')],
   ['warning', hasWarning('next-ring-key', 'next-balancer-key')],
   ['clock-differs', hasWarning('clock-differs')],

@@ -167,14 +167,14 @@ test('requests that hang end "All is well" before the first one has failed', () 
 test('users wait while a whole pool answers nothing, and Muster does not claim that its servers hang', () => {
   const { after, detail } = balancer()
   const hung = {
-    guard: 'outlier',
+    detector: 'outlier',
     pool: 'web',
     cause: 'hung',
     isEjected: false,
     isConfirmed: false,
   } as const
-  const silent = { guard: 'silent pool', pool: 'web', hasOpenRequests: true } as const
-  const facts = { balancer: { ...BALANCER, guards: [{ ...hung, server: 'web-1' }, silent] } }
+  const silent = { detector: 'silent pool', pool: 'web', hasOpenRequests: true } as const
+  const facts = { balancer: { ...BALANCER, detections: [{ ...hung, server: 'web-1' }, silent] } }
   expect(after(1, { hangs: true, facts })).toBe(
     'users: Users are waiting. web-1, web-2 and web-3 answer nothing.',
   )

@@ -172,7 +172,7 @@ function unheardText({ name, facts, server }: Case): string {
 function stateOf({ server, drain }: Case): ReportServer['state'] {
   if (server?.state === 'ready') return 'ready'
   if (drain !== undefined) return 'drained'
-  return server?.state === 'drain' && server.why !== 'held-out' && server.why !== 'ejected'
+  return server?.state === 'drain' && server.why !== 'ejected-flapping' && server.why !== 'ejected'
     ? 'draining'
     : 'out'
 }

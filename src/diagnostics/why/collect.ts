@@ -39,7 +39,7 @@ const TOGETHER_MS = 30_000
 /** Members that failed longer ago do not count as failed together. */
 const TOGETHER_AGE_MS_MAX = 3_600_000
 /** The kinds of records about this node as a whole. */
-const NODE_RECORDS = ['receipt', 'command', 'guard', 'service', 'address'] as const
+const NODE_RECORDS = ['receipt', 'command', 'guard', 'outlier', 'service', 'address'] as const
 
 /**
  * @param searchTerm a name or an address; undefined: this node, and all servers that it knows
@@ -284,7 +284,7 @@ async function readBalancerFacts(
   const readsFiles = !isQuick || sources.warnings().some(warning => 'message' in warning)
   const fileProblem = readsFiles ? await withLimit(clock, sources.fileProblem()) : undefined
   if (balancer === undefined) return undefined
-  const { haproxy, reloads, problem, drifts, missingSettings, guards } = balancer.status()
+  const { haproxy, reloads, problem, drifts, missingSettings, detections } = balancer.status()
   return {
     version: haproxy.version,
     haproxy: haproxy.state,
@@ -293,7 +293,7 @@ async function readBalancerFacts(
     problem: fileProblem ?? (problem && toBalancerProblem(problem)),
     drifts: drifts.map(({ atMs, ...drift }) => ({ ...drift, agoMs: clock.nowMs() - atMs })),
     missingSettings,
-    guards,
+    detections,
   }
 }
 

@@ -1,6 +1,6 @@
 /** Formats the facts behind the findings for the API. */
 import { type AddressReport, placesOf, type WhyEvidence, type WhyFact } from '../../api/index.ts'
-import type { GuardReport } from '../../pool/index.ts'
+import type { Detection } from '../../pool/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
 import { addressesIn } from '../findings/addresses.ts'
 import type {
@@ -20,7 +20,7 @@ import { scaleReport } from './scale.ts'
 const SHOW_ALL_MAX = 4
 const SHOWN_MAX = 40
 
-/** Returns one block of facts for each service, member, server, drain and guard that concerns the question. */
+/** Returns one block of facts for each service, member, server, drain and detection that concerns the question. */
 export function evidenceOf(facts: Facts): WhyEvidence[] {
   const { node, cluster, balancer, journalProblem, searchTerm } = facts
   const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
@@ -38,8 +38,8 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
     facts.servers,
     server => server.state !== 'ready' || server.drift !== undefined || server.weight === 0,
   )
-  const guards =
-    balancer?.guards.filter(({ server }) => server === undefined || isRelevant(server)) ?? []
+  const detections =
+    balancer?.detections.filter(({ server }) => server === undefined || isRelevant(server)) ?? []
   const replicas = facts.isAboutService ? undefined : findReplicas(facts.scaled, searchTerm)
   return [
     ...(replicas === undefined ? [] : [replicaEvidence(node, replicas)]),
@@ -52,7 +52,7 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
     ...members.map(member => memberEvidence(facts, member)),
     ...servers.flatMap(serverEvidence),
     ...facts.drains.filter(({ server }) => isRelevant(server)).map(drain => drainEvidence(node, drain)),
-    ...guards.map(guard => guardEvidence(node, guard)),
+    ...detections.map(detection => detectionEvidence(node, detection)),
     ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
     ...(isAboutNode || cluster.warnings.length > 0 ? [clusterEvidence(facts)] : []),
     ...(journalProblem === undefined
@@ -175,10 +175,10 @@ function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
   return block('drain', drain.server, node, facts)
 }
 
-/** The fact `acts` says what the guard does. */
-function guardEvidence(node: string, report: GuardReport): WhyEvidence {
-  const { guard, pool, server } = report
-  return block('guard', server ?? pool, node, { guard, pool, acts: toSentence(report) })
+/** The fact `acts` says what outlier detection does. */
+function detectionEvidence(node: string, report: Detection): WhyEvidence {
+  const { detector, pool, server } = report
+  return block('outlier', server ?? pool, node, { detector, pool, acts: toSentence(report) })
 }
 
 function balancerEvidence({ node, cluster }: Facts, balancer: BalancerFacts): WhyEvidence {

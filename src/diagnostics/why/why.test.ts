@@ -29,7 +29,7 @@ const STATUS = {
   haproxy: { version: '2.6.12', state: 'ready' },
   reloads: 0,
   drifts: [],
-  guards: [],
+  detections: [],
   missingSettings: [],
   pools: [
     {

@@ -414,7 +414,7 @@ test('somebody who repeatedly puts a server into maintenance gets it for a while
     return outcomes
   }
   expect(await many('slot1')).toEqual(['restored', 'restored', 'restored', 'left'])
-  expect(balancer.status().pools[0]?.servers[0]?.reason.code).not.toBe('held-out')
+  expect(balancer.status().pools[0]?.servers[0]?.reason.code).not.toBe('ejected-flapping')
   balancer.setServers([a.server, { ...b.server, state: 'draining' }])
   await balancer.whenIdle()
   expect(await many('slot2')).toEqual(['restored', 'restored', 'restored', 'left'])

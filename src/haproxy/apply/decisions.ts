@@ -15,10 +15,10 @@ import {
 } from '../../base/index.ts'
 import {
   type Decided,
-  type GuardChange,
-  guardChanges,
-  type GuardedPool,
-  type GuardReport,
+  type DetectionChange,
+  detectionChanges,
+  type DetectionSettings,
+  type Detection,
   isServing,
   type MemberStates,
   newServer,
@@ -64,9 +64,9 @@ const REMOVED_MAX = 4_096
 /** Collects the input for the decisions of `table`: members, HAProxy's servers and probes. */
 export class Decisions {
   readonly table: ServerTable
-  readonly guardListeners: Listeners<GuardChange>
+  readonly detectionListeners: Listeners<DetectionChange>
   readonly checkListeners: Listeners<CheckChange>
-  guards: readonly GuardReport[] = []
+  detections: readonly Detection[] = []
   /** The keys of servers whose line in a user's template has `backup`. */
   readonly backupKeys = new Set<string>()
   /** Retries by pool, since this agent's start or HAProxy's last reload. */
@@ -91,7 +91,7 @@ export class Decisions {
   constructor(layout: Layout, deps: DecisionDeps, wake: () => void) {
     this.#layout = layout
     this.#deps = deps
-    this.guardListeners = new Listeners('guards', deps.log)
+    this.detectionListeners = new Listeners('detections', deps.log)
     this.checkListeners = new Listeners('checks', deps.log)
     this.table = new ServerTable(pool => this.#layout.probesMembersWithoutMuster(pool))
     this.table.disabledAt = server => this.#layout.staticServers()?.disabledAt(server)
@@ -108,7 +108,9 @@ export class Decisions {
       timeoutMs: LIVENESS_TIMEOUT_MS,
       isNeeded: () => true,
       onResult: (key, { failure, code = 0 }) => {
-        const outliers = this.table.guards.outliersOf(this.table.byKey(key)?.wanted.pool ?? '')
+        const outliers = this.table.outlierDetection.outliersOf(
+          this.table.byKey(key)?.wanted.pool ?? '',
+        )
         if (failure !== 'late') outliers?.recordProbe(key, code >= 500, deps.clock.nowMs())
         this.#updateLivenessProbes()
       },
@@ -145,7 +147,7 @@ export class Decisions {
     }
   }
 
-  /** Lets the guards judge the servers by their traffic. @returns true if that needs a new decision */
+  /** Lets outlier detection judge the servers by their traffic. @returns true if that needs a new decision */
   sample({ servers }: TrafficSample, observed: Observation['servers'] | undefined): boolean {
     const { table } = this
     for (const { pool, retries } of servers)
@@ -154,11 +156,16 @@ export class Decisions {
     const checking = new Set<string>()
     for (const [key, server] of observed ?? [])
       if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
-    const settingsOf = (pool: string) => guardedPoolOf(this.#layout.config.pools[pool])
-    table.guards.sample(table.all(), { traffic, checking }, settingsOf, this.#deps.clock.nowMs())
+    const settingsOf = (pool: string) => detectionSettingsOf(this.#layout.config.pools[pool])
+    table.outlierDetection.sample(
+      table.all(),
+      { traffic, checking },
+      settingsOf,
+      this.#deps.clock.nowMs(),
+    )
     this.#updateLivenessProbes()
-    const reports = table.guards.reports(this.#layout.inOwnPools(table.all()))
-    const hasNews = !isDeepStrictEqual(reports, this.guards)
+    const reports = table.outlierDetection.reports(this.#layout.inOwnPools(table.all()))
+    const hasNews = !isDeepStrictEqual(reports, this.detections)
     this.#isStale ||= hasNews
     return hasNews
   }
@@ -206,7 +213,7 @@ export class Decisions {
       if (this.#removed.size < REMOVED_MAX) this.#removed.set(server.key, server)
     }
     this.#layout.assignSlots(decided.servers)
-    this.#reportGuards(this.#layout.inOwnPools(decided.servers))
+    this.#reportDetections(this.#layout.inOwnPools(decided.servers))
     this.#updateProbes()
     return { ...decided, removed: [...this.#removed.values()] } // with those of earlier decisions
   }
@@ -306,15 +313,15 @@ export class Decisions {
     }
   }
 
-  #reportGuards(servers: readonly Readonly<Server>[]): void {
-    const acting = this.table.guards.reports(servers)
-    const changes = guardChanges(this.guards, acting)
-    this.guards = acting
+  #reportDetections(servers: readonly Readonly<Server>[]): void {
+    const acting = this.table.outlierDetection.reports(servers)
+    const changes = detectionChanges(this.detections, acting)
+    this.detections = acting
     for (const change of changes) {
       const { isActing, ...what } = change
-      const sentence = isActing ? 'a guard begins to act' : 'a guard stops acting'
-      this.#deps.log.warn({ guard: change.guard, pool: change.pool, what }, sentence)
-      this.guardListeners.notify(change)
+      const sentence = isActing ? 'outlier detection has found a fault' : 'a fault of a pool is over'
+      this.#deps.log.warn({ detector: change.detector, pool: change.pool, what }, sentence)
+      this.detectionListeners.notify(change)
     }
   }
 
@@ -334,7 +341,7 @@ export class Decisions {
   #updateLivenessProbes(): void {
     if (this.#isStopped) return
     const targets = new Map<string, ProbeTarget>()
-    for (const key of this.table.guards.probed()) {
+    for (const key of this.table.outlierDetection.probed()) {
       const { wanted, observed } = this.table.byKey(key) ?? {}
       const settings = this.#layout.config.pools[wanted?.pool ?? '']
       if (wanted === undefined || settings === undefined) continue
@@ -345,7 +352,7 @@ export class Decisions {
   }
 }
 
-function guardedPoolOf(settings: PoolSettings | undefined): GuardedPool | undefined {
+function detectionSettingsOf(settings: PoolSettings | undefined): DetectionSettings | undefined {
   if (settings?.outliers !== true) return undefined
   const { mode, check, timeouts, sticky } = settings
   const canVisitorsChoose = sticky !== null || hashes(settings)

@@ -99,9 +99,9 @@ export function warningSentence({ warning, facts }: Case): string {
   return warning === undefined ? MISSING : toSentence(withTitle(warning, facts))
 }
 
-/** The sentence of a row whose rule looks for a guard of a pool. */
-export function guardSentence({ guard, facts }: Case): string {
-  return guard === undefined ? MISSING : toSentence(withTitle(guard, facts))
+/** The sentence of a row whose rule looks for a detection of a pool. */
+export function detectionSentence({ detection, facts }: Case): string {
+  return detection === undefined ? MISSING : toSentence(withTitle(detection, facts))
 }
 
 function withTitle<T extends object>(message: T, facts: Case['facts']): T {

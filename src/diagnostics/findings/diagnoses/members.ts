@@ -13,7 +13,7 @@ import { checkFailure, checkTheHost } from './checks.ts'
 import {
   ago,
   type Diagnosis,
-  guardSentence,
+  detectionSentence,
   has,
   type Headline,
   is,
@@ -105,7 +105,7 @@ export const MEMBER_DIAGNOSES = {
       return say`${count(failed.length, 'member')} of the ring failed: ${failed}. To see more: muster why ${failed[0]}. If it does not come back: muster force-leave ${failed[0]}`
     },
   },
-  'mass-disappearance': { severity: 'wrong', isRepetition: true, sentence: guardSentence },
+  'mass-disappearance': { severity: 'wrong', isRepetition: true, sentence: detectionSentence },
   'cut-off': {
     severity: 'wrong',
     isBlinding: true,

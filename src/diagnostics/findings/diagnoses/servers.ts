@@ -25,7 +25,7 @@ import { checkFailure } from './checks.ts'
 import {
   ago,
   type Diagnosis,
-  guardSentence,
+  detectionSentence,
   is,
   nameAndTraffic,
   shell,
@@ -118,8 +118,8 @@ export const SERVER_DIAGNOSES = {
   outlier: {
     severity: 'wrong',
     sentence: outlierSentence,
-    headline: ({ guard }) =>
-      guard?.guard === 'outlier' ? OUTLIER_HEADLINES[guard.cause] : is('ejected'),
+    headline: ({ detection }) =>
+      detection?.detector === 'outlier' ? OUTLIER_HEADLINES[detection.cause] : is('ejected'),
     cause: outlierSentence,
     advice: about => [
       'Muster replaces a service that it runs. Restart any other server yourself.',
@@ -129,10 +129,11 @@ export const SERVER_DIAGNOSES = {
   slow: {
     severity: 'wrong',
     effect: 'slow',
-    sentence: about => say`${nameAndTraffic(about)}, but less than its share: ${guardSentence(about)}`,
+    sentence: about =>
+      say`${nameAndTraffic(about)}, but less than its share: ${detectionSentence(about)}`,
     headline: is('slow'),
-    cause: ({ name, guard }) =>
-      say`${name} answers much slower than the others, so it gets only ${guard?.guard === 'slow server' ? share(guard.share) : undefined} of its normal traffic`,
+    cause: ({ name, detection }) =>
+      say`${name} answers much slower than the others, so it gets only ${detection?.detector === 'slow server' ? share(detection.share) : undefined} of its normal traffic`,
     advice: about => ['Look at its host and its data.', whyCommand(about)],
   },
   errors: {
@@ -220,11 +221,13 @@ function wasDrained(about: Case): string {
   return say`${about.name} was drained by ${by} ${ago(about, since)}${ifKnown` (${quoteLine(reason)})`}`
 }
 
-/** Only the balancer itself has the guard. Other nodes know the server's reason. */
+/** Only the balancer itself has the detection. Other nodes know the server's reason. */
 function outlierSentence(about: Case): string {
-  const { guard, server, service } = about
+  const { detection, server, service } = about
   const fault =
-    guard === undefined ? say`${nameAndTraffic(about)}: ${server?.reason}` : guardSentence(about)
+    detection === undefined
+      ? say`${nameAndTraffic(about)}: ${server?.reason}`
+      : detectionSentence(about)
   return say`${fault}${ifKnown`; ${service?.name} ${service?.replacement}`}`
 }
 
@@ -234,12 +237,12 @@ function checksOnlyPort({ server }: Case): boolean {
 }
 
 function silence(about: Case): string {
-  const guard = silentPool(about)
+  const detection = silentPool(about)
   const pool = about.facts.pools.find(
-    ({ name, balancer }) => name === guard?.pool && balancer === about.facts.node,
+    ({ name, balancer }) => name === detection?.pool && balancer === about.facts.node,
   )
   const remedy = pool?.hasLimit
     ? ''
     : '. Against overload, set scale.concurrency of the service, or max_connections of the pool'
-  return `${guardSentence({ ...about, guard })}${remedy}`
+  return `${detectionSentence({ ...about, detection })}${remedy}`
 }

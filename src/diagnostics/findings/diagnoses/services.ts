@@ -174,7 +174,7 @@ function endedSentence(about: Case): string {
 
 function restartedSentence(about: Case): string {
   const { service, server } = about
-  const pause = server?.why === 'held-out' ? ifKnown` (${server.reason})` : ''
+  const pause = server?.why === 'ejected-flapping' ? ifKnown` (${server.reason})` : ''
   return say`${theService(about)} ended and was started again ${age(service?.stateAgeMs)} ago${ifKnown`: ${service?.failure}`}, ${count(service?.restarts, 'restart')} so far${pause}`
 }
 

@@ -13,37 +13,36 @@ import { isListed, isServing, type Server } from './server.ts'
 import { scaledWeights, SlowServers } from './slow-servers.ts'
 
 /**
- * A guard that acts now. Guards protect a pool: they give a bad server less traffic or none, or
- * warn that many servers belong to failed members. `forMs`: how much longer the server gets no
- * traffic.
+ * A fault that outlier detection sees now. A bad server then gets less traffic, or is ejected. A fault of a
+ * whole pool is only reported. `forMs`: the rest of the ejection.
  */
-export type GuardReport = { readonly pool: string } & (
-  | { readonly guard: 'flapping'; readonly server: string; readonly forMs: number }
-  | ({ readonly guard: 'outlier'; readonly server: string } & Outlier)
+export type Detection = { readonly pool: string } & (
+  | { readonly detector: 'flapping'; readonly server: string; readonly forMs: number }
+  | ({ readonly detector: 'outlier'; readonly server: string } & Outlier)
   /** `share`: the part of its usual traffic that the server still gets, 0.5 or 0.25. */
-  | { readonly guard: 'slow server'; readonly server: string; readonly share: number }
+  | { readonly detector: 'slow server'; readonly server: string; readonly share: number }
   /** No server answers a request or its probe. So none is an outlier, and nobody knows why. */
-  | { readonly guard: 'silent pool'; readonly server?: never; readonly hasOpenRequests: boolean }
+  | { readonly detector: 'silent pool'; readonly server?: never; readonly hasOpenRequests: boolean }
   /**
    * `failed`: servers in traffic that belong to failed members. `of`: all servers of the pool.
    */
   | {
-      readonly guard: 'mass disappearance'
+      readonly detector: 'mass disappearance'
       readonly server?: never
       readonly failed: number
       readonly of: number
     }
 )
 
-export type GuardChange = GuardReport & { readonly isActing: boolean }
+export type DetectionChange = Detection & { readonly isActing: boolean }
 
 /**
- * This many failures in `WINDOW_MS` cause a server's first pause. Then each failure causes one.
+ * This many failures in `WINDOW_MS` cause a server's first ejection. Then each failure causes one.
  */
 const FAILURES_MAX = 3
 const WINDOW_MS = 60_000
-const PAUSE = { minMs: 10_000, maxMs: 5 * 60_000 }
-/** After this time without a failure, a server's old failures and pauses no longer count. */
+const EJECTION = { minMs: 10_000, maxMs: 5 * 60_000 }
+/** After this time without a failure, a server's old failures and ejections no longer count. */
 const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
@@ -51,45 +50,46 @@ const SERVERS_MAX = 4_096
 const SILENT = { msMin: 1_500, openMin: 3 }
 
 /** The settings of a pool with `outliers: true`. `outliers` is undefined in mode tcp, where HAProxy sees no answers. */
-export interface GuardedPool {
+export interface DetectionSettings {
   readonly outliers: OutlierSettings | undefined
 }
 
 interface Failures {
   /** The times of the last failures, ms, at most `FAILURES_MAX`. The newest is last. */
   times: number[]
-  pauseCount: number
-  pauseUntilMs: number
+  ejections: number
+  ejectedUntilMs: number
 }
 
 /**
- * Finds flapping, hung, failing or slow servers, and pools that lose many servers at once.
+ * The outlier detection of all pools. It ejects servers that flap. `Outliers` ejects those that hang or fail,
+ * and `SlowServers` lowers weights. It also finds pools that are silent, or lose many servers at once.
  *
- * Each time a server fails, requests are lost. So a server that fails repeatedly must pause
- * before it gets traffic again. Each pause is twice as long as the previous one, similar to
+ * Each time a server fails, requests are lost. So a server that fails repeatedly is ejected for a while
+ * before it gets traffic again. Each ejection is twice as long as the previous one, similar to
  * BGP's route flap damping (RFC 2439).
  */
-export class Guards {
+export class OutlierDetection {
   readonly #failures = new Map<string, Failures>()
   readonly #slowServers = new SlowServers()
   /** By pool. */
   #outliers = new Map<string, Outliers>()
   /** By pool: since when all its probes have been late. */
   #silentSinceMs = new Map<string, number>()
-  #silentPools: GuardReport[] = []
+  #silentPools: Detection[] = []
   #traffic: ReadonlyMap<string, Traffic> = new Map()
 
   /** Records that a server has left traffic without a drain. */
   recordFailure(key: string, nowMs: number): void {
-    const failures = this.#failures.get(key) ?? { times: [], pauseCount: 0, pauseUntilMs: 0 }
+    const failures = this.#failures.get(key) ?? { times: [], ejections: 0, ejectedUntilMs: 0 }
     const isLongAgo = nowMs - (failures.times.at(-1) ?? nowMs) > FORGET_AFTER_MS
-    if (isLongAgo) Object.assign(failures, { times: [], pauseCount: 0 })
+    if (isLongAgo) Object.assign(failures, { times: [], ejections: 0 })
     failures.times = [...failures.times, nowMs].slice(-FAILURES_MAX)
     const [first = nowMs] = failures.times
     const isFlapping = failures.times.length === FAILURES_MAX && nowMs - first <= WINDOW_MS
-    if (isFlapping || failures.pauseCount > 0) {
-      failures.pauseUntilMs = nowMs + backoffMs(PAUSE, failures.pauseCount)
-      failures.pauseCount++
+    if (isFlapping || failures.ejections > 0) {
+      failures.ejectedUntilMs = nowMs + backoffMs(EJECTION, failures.ejections)
+      failures.ejections++
     }
     this.#failures.delete(key) // so that `set` adds it at the end, and the oldest entry is the first
     this.#failures.set(key, failures)
@@ -97,8 +97,8 @@ export class Guards {
       this.#failures.delete(this.#failures.keys().next().value as string)
   }
 
-  pauseUntilMs(key: string, nowMs: number): number | undefined {
-    const untilMs = this.#failures.get(key)?.pauseUntilMs ?? 0
+  ejectedUntilMs(key: string, nowMs: number): number | undefined {
+    const untilMs = this.#failures.get(key)?.ejectedUntilMs ?? 0
     return untilMs > nowMs ? untilMs : undefined
   }
 
@@ -120,13 +120,13 @@ export class Guards {
   sample(
     servers: readonly Readonly<Server>[],
     { traffic, checking }: { traffic: ReadonlyMap<string, Traffic>; checking: ReadonlySet<string> },
-    settingsOf: (pool: string) => GuardedPool | undefined,
+    settingsOf: (pool: string) => DetectionSettings | undefined,
     nowMs: number,
   ): void {
     this.#traffic = traffic
     const trafficOf = (key: string) => traffic.get(key) ?? NO_TRAFFIC
-    const guarded = servers.filter(({ wanted }) => settingsOf(wanted.pool) !== undefined)
-    const speeds = guarded.filter(isServing).map(({ key, wanted: { pool } }) => {
+    const judged = servers.filter(({ wanted }) => settingsOf(wanted.pool) !== undefined)
+    const speeds = judged.filter(isServing).map(({ key, wanted: { pool } }) => {
       const { meanMs: responseMs, requests } = trafficOf(key)
       return { key, pool, responseMs, requests }
     })
@@ -136,7 +136,7 @@ export class Guards {
     const silentBefore = this.#silentSinceMs
     this.#silentSinceMs = new Map()
     this.#silentPools = []
-    for (const [pool, ofPool] of groupBy(guarded.filter(isJudged), ({ wanted }) => wanted.pool)) {
+    for (const [pool, ofPool] of groupBy(judged.filter(isJudged), ({ wanted }) => wanted.pool)) {
       const settings = settingsOf(pool)?.outliers
       if (settings === undefined) continue
       const outliers = before.get(pool) ?? new Outliers()
@@ -163,7 +163,7 @@ export class Guards {
       'open',
     )
     if (open >= SILENT.openMin || verdicts.some(Boolean))
-      this.#silentPools.push({ guard: 'silent pool', pool, hasOpenRequests: open > 0 })
+      this.#silentPools.push({ detector: 'silent pool', pool, hasOpenRequests: open > 0 })
   }
 
   /** Returns a pool's outlier detection. Undefined if it has none, or no server in traffic. */
@@ -187,17 +187,17 @@ export class Guards {
     }
   }
 
-  reports(servers: readonly Readonly<Server>[]): GuardReport[] {
-    const reports: GuardReport[] = []
+  reports(servers: readonly Readonly<Server>[]): Detection[] {
+    const reports: Detection[] = []
     for (const { key, wanted, decision } of servers) {
       const { pool, name: server } = wanted
       const { reason } = decision
       const outlier = this.outliersOf(pool)?.verdictOf(key)
-      if (outlier !== undefined) reports.push({ guard: 'outlier', pool, server, ...outlier })
-      if (reason.code === 'held-out')
-        reports.push({ guard: 'flapping', pool, server, forMs: reason.forMs })
+      if (outlier !== undefined) reports.push({ detector: 'outlier', pool, server, ...outlier })
+      if (reason.code === 'ejected-flapping')
+        reports.push({ detector: 'flapping', pool, server, forMs: reason.forMs })
       const share = this.#slowServers.shareOf(key)
-      if (share < 1) reports.push({ guard: 'slow server', pool, server, share })
+      if (share < 1) reports.push({ detector: 'slow server', pool, server, share })
     }
     return [...reports, ...this.#silentPools, ...massDisappearances(servers)]
   }
@@ -215,7 +215,7 @@ function isJudged(server: Readonly<Server>): boolean {
  * Finds pools in which at least half of the servers are in traffic although their members have
  * failed. The likely cause is the network between the members.
  */
-function massDisappearances(servers: readonly Readonly<Server>[]): GuardReport[] {
+function massDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
   return [...groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {
     const hasFailed = (server: Server) =>
       server.liveness === 'failed' &&
@@ -223,21 +223,21 @@ function massDisappearances(servers: readonly Readonly<Server>[]): GuardReport[]
       !isListed(server.wanted)
     const failed = all.filter(hasFailed).length
     if (failed < 2 || failed * 2 < all.length) return []
-    return [{ guard: 'mass disappearance', pool, failed, of: all.length }]
+    return [{ detector: 'mass disappearance', pool, failed, of: all.length }]
   })
 }
 
-/** Finds the guards that have started or stopped acting between two lists of reports. A new verdict about an outlier counts as a start. */
-export function guardChanges(
-  before: readonly GuardReport[],
-  now: readonly GuardReport[],
-): GuardChange[] {
-  const difference = (reports: readonly GuardReport[], others: readonly GuardReport[]) =>
+/** Finds the detections that have begun or ended between two lists of reports. A new verdict about an outlier counts as a start. */
+export function detectionChanges(
+  before: readonly Detection[],
+  now: readonly Detection[],
+): DetectionChange[] {
+  const difference = (reports: readonly Detection[], others: readonly Detection[]) =>
     reports.filter(report => !others.some(other => keyOf(other) === keyOf(report)))
   const begun = difference(now, before).map(report => ({ ...report, isActing: true }))
   const changed = now.filter(
     report =>
-      report.guard === 'outlier' &&
+      report.detector === 'outlier' &&
       before.some(other => keyOf(other) === keyOf(report) && !isDeepStrictEqual(other, report)),
   )
   return [
@@ -247,6 +247,6 @@ export function guardChanges(
   ]
 }
 
-function keyOf({ guard, pool, server = '' }: GuardReport): string {
-  return `${guard}\0${pool}\0${server}`
+function keyOf({ detector, pool, server = '' }: Detection): string {
+  return `${detector}\0${pool}\0${server}`
 }
