@@ -24,7 +24,7 @@ export interface ServerStatus {
   readonly ip: string
   readonly port: number
   readonly weight: number
-  /** It gets requests only while no other server is up. */
+  /** True if the server gets requests only while no other server is up. */
   readonly isBackup?: boolean | undefined
   readonly slot: string | undefined
   /** `entering`: no probe has succeeded yet. `down`: should take traffic, but does not. */

@@ -72,9 +72,9 @@ interface Failures {
 export class OutlierDetection {
   readonly #failures = new Map<string, Failures>()
   readonly #slowServers = new SlowServers()
-  /** By pool. */
+  /** The outlier detection of each pool, by its name. */
   #outliers = new Map<string, Outliers>()
-  /** By pool: since when all its probes have been late. */
+  /** Maps a pool to the time since which all its probes have been late. */
   #silentSinceMs = new Map<string, number>()
   #silentPools: Detection[] = []
   #traffic: ReadonlyMap<string, Traffic> = new Map()

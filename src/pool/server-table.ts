@@ -42,7 +42,7 @@ export interface Decided {
 /** Stores the state of all servers in the cluster and HAProxy, and decides which get traffic. */
 export class ServerTable {
   readonly outlierDetection = new OutlierDetection()
-  /** By pool. Other pools have only servers of members. */
+  /** The lists of each pool that takes servers from lists. Other pools have only servers of members. */
   lists: ReadonlyMap<string, PoolLists> = new Map()
   /** Finds the line of a user's template that has a server with `disabled`. */
   disabledAt: ((server: WantedServer) => string | undefined) | undefined

@@ -19,7 +19,7 @@ import {
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
 const NOT_OF_LABELS = 'its agent has sent names or settings that labels cannot have'
 const TOO_MANY = `labels can have ${ROUTES_MAX} routes, and the last ones are kept for hosts with few`
-/** From this number of routes, a member gets no more than are still free. */
+/** If the balancer has this many routes, a member gets at most as many as are still free. */
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
 const NOT_FOUND =
   'http-request return status 404 content-type text/plain string "No site has this name.\\n"'

@@ -21,7 +21,7 @@ export interface ContainerSite {
   readonly unlistedHost?: string | undefined
 }
 
-/** What a balancer has decided. */
+/** A balancer's decisions about label routes and their servers. */
 export interface Decided {
   readonly admission: Admission
   /** The servers that it does not take. */

@@ -1,4 +1,4 @@
-/** Where a readiness probe goes, and what its failure means. */
+/** Chooses the target of a readiness probe, and explains its failure. */
 import type { ProbeResult, ProbeTarget } from '../base/index.ts'
 import type { ReadyAdvice } from './reason.ts'
 import type { Instance } from './runtime.ts'

@@ -15,7 +15,7 @@ export type Owner = string
  * template: only the replicas run that `Supervisor.addReplica` has added.
  */
 export type ServiceSpec = Omit<ServiceSettings, 'port' | 'replicas'> & {
-  /** Also the beginning of the names of the service's files. */
+  /** The service's name. The names of its files begin with it. */
   readonly name: string
   /** The address for the readiness probe. */
   readonly ip: string

@@ -20,7 +20,7 @@ interface StickTablesDeps {
 
 /** Another member with the role of a balancer. It may lack the balancer key. */
 interface Partner {
-  /** Since when this balancer may lack entries of the partner. Undefined while it has all. */
+  /** The time since which this balancer may lack entries of the partner. Undefined while it has all. */
   behindSinceMs: number | undefined
   /** HAProxy remembers for each link what it has sent. So a partner keeps its number. */
   number?: number

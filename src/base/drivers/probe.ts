@@ -39,7 +39,7 @@ export interface ProbeResult {
   readonly code?: number
   /** The beginning of the body. */
   readonly body?: string
-  /** Where a redirect leads. */
+  /** The target of a redirect. */
   readonly location?: string
   /** Set if the answer was not HTTP/1. */
   readonly protocol?: 'http2' | 'other'

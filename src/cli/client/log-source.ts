@@ -16,10 +16,10 @@ interface LogChoice {
   readonly grep?: string | undefined
 }
 
-/** Where the first page begins. */
+/** The beginning of the first page. */
 export interface LogStart {
   readonly sinceMs?: number | undefined
-  /** Only the newest lines. */
+  /** The page has only this number of the newest lines. */
   readonly count?: number | undefined
 }
 

@@ -8,7 +8,7 @@ import { option } from '../options/command-spec.ts'
 import { formatOf, parseFormat, printJson } from '../output/output.ts'
 import { type Printer, printerFor } from '../output/printer.ts'
 
-/** For the commands that have this option in Serf. */
+/** The option for the format of the output. Only the commands that have it in Serf get it. */
 export const FORMAT_OPTION = option(
   '--format <FORMAT>',
   "the same as -o; Serf's name for it",

@@ -14,7 +14,7 @@ export interface ServerTraffic extends Traffic {
   readonly clientAborts: number
   /** How often failed checks or connections have taken the server out. */
   readonly downs: number
-  /** Its servers in HAProxy. `long` and `uploads` are the parts of `open` that wait for no answer. */
+  /** The entries of this server in HAProxy's backends. `long` and `uploads` are the parts of `open` that wait for no answer. */
   readonly backends: readonly {
     readonly backend: string
     readonly server: string

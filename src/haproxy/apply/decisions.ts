@@ -385,7 +385,7 @@ interface ProbedServer {
 
 interface ProbeOwner {
   readonly timeoutMs: number
-  /** Without this, 5,000 new servers would be probed each second, and their decision would not get its turn. */
+  /** Tells whether a probe is still needed. Otherwise 5,000 new servers would be probed each second, and their decision would not get its turn. */
   isNeeded(key: string): boolean
   onResult(key: string, result: ProbeResult): void
 }

@@ -69,7 +69,7 @@ export class Drift {
   /** The newest is last. */
   reports: readonly DriftReport[] = []
   readonly #log: Log
-  /** By subject. */
+  /** The recent restores of each subject. */
   readonly #restores = new Map<string, Restores>()
   /** The wanted state (`targetOf`) of each subject whose foreign change is kept. */
   readonly #kept = new Map<string, string>()

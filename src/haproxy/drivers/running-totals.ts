@@ -29,7 +29,7 @@ export interface BackendTotals extends BackendCounters {
 }
 
 const TIMEOUT_MS = 1_000
-/** Each idle connection to an old worker brings one more request. Busy clients send it in this time. */
+/** The time in which busy clients send their last request to an old worker. Each idle connection brings one. */
 const LAST_REQUESTS_MS = 250
 /** Older workers have only long streams left, so they are read in turn, one at a time. */
 const OLD_WORKERS_READ = 2

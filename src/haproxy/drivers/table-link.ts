@@ -19,7 +19,7 @@ export interface TableLink {
 const GREETED = '200\n'
 /** A message begins with its class and its type. These are types of the class `CONTROL`. */
 const [CONTROL, RESYNC_REQUEST, RESYNC_FINISHED, RESYNC_PARTIAL] = [0, 0, 1, 2]
-/** From this type on, a length and a body follow. */
+/** The lowest type of a message that has a length and a body. */
 const TYPE_WITH_BODY = 128
 /** A message must fit into HAProxy's buffer, which has 16 KiB by default. */
 const MESSAGE_BYTES_MAX = 2 ** 20

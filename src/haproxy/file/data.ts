@@ -380,7 +380,7 @@ function slotsData(
   })
 }
 
-/** No pool has so many slots. */
+/** The ids below this number are reserved for slots. No pool has so many. */
 const SLOT_IDS = 100_000
 /** HAProxy's consistent hashing uses only the lowest 20 bits of an id. */
 const HASHED_IDS = 2 ** 20

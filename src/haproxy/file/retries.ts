@@ -111,7 +111,7 @@ function proxiesOf(structure: Structure): ProxySection[] {
   })
 }
 
-/** Such a server may be down by intent, as certbot is between two renewals. */
+/** A server on this host may be down by intent, as certbot is between two renewals. */
 function isOnThisHost({ ip, ipWithoutPort, rest }: ServerLine): boolean {
   return /^(?:127\.|::1$|localhost\b(?![.-])|unix@|abns@|\/)/.test(ip ?? ipWithoutPort ?? rest)
 }

@@ -247,15 +247,15 @@ interface Slot {
 const FREE_SHARE_MIN = 0.25
 /** The number of slots is rounded up to a multiple of this. */
 const SLOTS_BLOCK = 20
-/** From this number of servers on, a pool gets fewer free slots: each slows down every update. */
+/** A pool with this many servers gets fewer free slots, because each slot slows down every update. */
 const LARGE_POOL = 300
-/** From this number on, it gets even fewer: enough for the surge of a rollout, which is a quarter. */
+/** A pool with this many servers gets even fewer free slots: enough for the surge of a rollout, which is a quarter. */
 const HUGE_POOL = 1_000
 const HUGE_FREE_SHARE_MIN = 0.1
 
 /** The slots of one pool. */
 export class SlotMap {
-  /** In the order of their numbers, which begin at 1. */
+  /** The slots in the order of their numbers, which begin at 1. */
   readonly #slots: Slot[] = []
   readonly #byOccupant = new Map<string, Slot>()
   #releaseCount = 0

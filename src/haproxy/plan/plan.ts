@@ -15,7 +15,7 @@ import type { Command } from '../runtime/commands.ts'
 export type LiveServer = Pick<ObservedServer, 'ip' | 'port' | 'weight' | 'admin'> & {
   /** Undefined if it is the same as in the loaded configuration. */
   readonly maxconn?: number | undefined
-  /** Its checks pass. */
+  /** True if the server's checks pass. */
   readonly isUp?: boolean
 }
 

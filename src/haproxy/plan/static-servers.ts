@@ -24,7 +24,7 @@ const NUMBERED_MAX = 1_000
  */
 export class StaticServers {
   readonly #byPool = new Map<string, Backend[]>()
-  /** By backend: the pools whose members it lists. */
+  /** Maps each backend to the pools whose members it lists. */
   readonly #poolsByBackend = new Map<string, readonly string[]>()
   /** The names and cookie values of static servers. */
   readonly #names = new Set<string>()

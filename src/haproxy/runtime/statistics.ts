@@ -3,7 +3,7 @@ import type { ObservedServer } from '../../pool/index.ts'
 /** Shows all servers of all backends: -1 means all, and 4 means only servers. */
 export const SHOW_STATISTICS = 'show stat -1 4 -1'
 
-/** One question for all is best if HAProxy has fewer servers than this, or if more are wanted. */
+/** The most servers that are queried one by one. One query for all is faster if more are wanted, or if HAProxy has fewer. */
 const SINGLE_QUESTIONS_MAX = 200
 
 /**

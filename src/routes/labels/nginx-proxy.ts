@@ -14,7 +14,7 @@ import {
 
 /** Variables and labels that ask nginx-proxy for requests. `VIRTUAL_ENV` is Python's. */
 export const OF_NGINX_PROXY = /^(?:VIRTUAL_(?!ENV)|com\.github\.nginx-proxy\.)/
-/** These count only beside one of those above, because applications have such variables, too. */
+/** Variables that count only if the container also has a main variable of nginx-proxy, because applications use their names, too. */
 const FURTHER_VARIABLES =
   /^(?:(?:LETSENCRYPT|ACME)_HOST|CERT_NAME|HTTPS_METHOD|SSL_POLICY|HSTS|NETWORK_ACCESS|SERVER_TOKENS|ENABLE_HTTP_ON_MISSING_CERT|EXTERNAL_HTTPS?_PORT)$/
 const TAKEN = /^(?:VIRTUAL_(?:HOST|PORT|PATH|PROTO)|NETWORK_ACCESS)$/

@@ -26,7 +26,7 @@ const MIDDLEWARES = 'traefik.http.middlewares.'
 /** The usual names. Other entry points can be for some clients only. */
 const HTTP_ENTRY_POINT = /^(?:web|(?:web[-_]?)?(?:http|[iu]nsecured?))$/
 const HTTPS_ENTRY_POINT = /^(?:(?:web[-_]?)?https|(?:web|https?)[-_]?(?:secured?|ssl|tls))$/
-/** Without these, the same clients get the same pages. All others could protect the site, or change the path. */
+/** Middlewares without which the same clients get the same pages. Any other one could protect the site, or change the path. */
 const HARMLESS_MIDDLEWARE =
   /^(?:buffering|circuitbreaker|compress|contenttype|errors|headers|ratelimit|redirectscheme|retry)$/
 const PATH_MIDDLEWARE = /^(?:addprefix|(?:stripprefix|replacepath)(?:regex)?)$/
@@ -66,7 +66,7 @@ class LabelError extends Error {
 }
 
 interface Router extends Pick<RankedRoute, 'router' | 'priority' | 'entryPoints' | 'isForHttps'> {
-  /** Their `pool` is the name of Traefik's service. */
+  /** The `pool` of each route is the name of Traefik's service. */
   readonly routes: readonly LabeledRoute[]
   readonly onlyRedirects: boolean
   /** True if the rule cannot be read. `routes` then has only its host names. */

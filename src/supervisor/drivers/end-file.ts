@@ -5,7 +5,7 @@ import { hashOf, type ServiceSpec } from '../spec.ts'
 
 export interface End {
   readonly reason: ServiceReason
-  /** In milliseconds since 1970. */
+  /** The time of the end, in milliseconds since 1970. */
   readonly at: number
 }
 

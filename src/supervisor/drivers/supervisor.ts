@@ -100,7 +100,7 @@ export class Supervisor implements AsyncDisposable {
   readonly #wanted = new WantedServices()
   /** Owners whose services must not start before the next call of `setServices`. */
   readonly #stoppedOwners = new Set<Owner>()
-  /** By `Service.key`. */
+  /** The instances, by `Service.key`. */
   readonly #services = new Map<string, Service>()
   /** The commands `release` that run, by the name of their service. */
   readonly #releases = new Map<string, ReleaseRun>()

@@ -41,7 +41,7 @@ export interface ProcessRecord extends ProcessIdentity {
   readonly shim?: ProcessIdentity | undefined
   /** The process is the main process of a container. */
   readonly isContainer?: boolean
-  /** With these two, the next agent adopts a container also while the engine does not answer. */
+  /** With this field and the next one, the next agent adopts a container also while the engine does not answer. */
   readonly containerId?: string | undefined
   readonly containerIp?: string | undefined
 }
