@@ -22,6 +22,20 @@ export function isBroken(
   return cause !== undefined && cause.code !== 'memory-limit'
 }
 
+/** An instance may grow to this many times its limit while it is replaced. */
+const RUNAWAY_TIMES = 1.25
+
+/**
+ * True if an instance grows too fast to wait for its replacement. It must be killed, as the kernel kills a container.
+ * An instance that has always been above its limit is measured against its own size.
+ */
+export function isRunaway(
+  cause: ReplaceCause | undefined,
+  { bytes, limitBytes }: MemoryUse,
+): cause is Extract<ReplaceCause, MemoryUse> {
+  return cause?.code === 'memory-limit' && bytes >= RUNAWAY_TIMES * Math.max(limitBytes, cause.bytes)
+}
+
 /**
  * Returns the age of an instance that has replaced one near its `mem_limit`, if that is short.
  * @param replaced why the previous instance was replaced

@@ -1,4 +1,6 @@
 /** A process that leaks is replaced before it reaches its `mem_limit`. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { loadOn, readyIn, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
@@ -31,4 +33,40 @@ test('replicas that leak alike are replaced, and that costs no request', async (
     all => all.length === 2 && all.every(({ why }) => why?.code === 'service-replaced'),
   )
   expect(await load.stop()).toMatchObject({ lost: 0 })
+})
+
+/** Blocks at the path /loop, and grows by 40 MB a second. It ignores SIGTERM, and ends by itself at 600 MB. */
+const RUNAWAY = `
+process.on('SIGTERM', () => {})
+http.createServer((request, response) => {
+  for (const kept = []; request.url === '/loop' && kept.push(Buffer.alloc(4e6, 1)) < 150; )
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)
+  if (request.url === '/loop') fs.writeFileSync(process.env.FULL, '') ?? process.exit(1)
+  response.end('good')
+}).listen(process.env.PORT, process.env.HOST)`
+
+test('a process that outgrows its limit during its replacement is killed', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const balancer = tier.balancer({}, {}, { tcp: true })
+  const env = { HOST: tier.ip(2), FULL: join(tier.directory, 'full') }
+  const web = {
+    command: [process.execPath, '-e', RUNAWAY],
+    env,
+    pool: 'web',
+    port: 'auto',
+    mem_limit: '280m',
+  }
+  const host = tier.muster('host-2', 2, { cluster: { join: [tier.gossip(1)] }, services: { web } })
+  await eventually(
+    () => readyIn(balancer),
+    ready => ready.length === 1,
+  )
+  await fetch(new URL('/loop', tier.site), { method: 'POST' })
+  await eventually(
+    async () => (await host.status()).services,
+    all => all.length === 1 && all[0]?.state === 'ready',
+  )
+  expect(existsSync(env.FULL)).toBe(false)
 })

@@ -13,7 +13,7 @@ interface MemoryLimitsDeps {
 /** The pause between two samples. A sample reads all of /proc, so a host with many processes pauses longer. */
 const PAUSE = { msMin: 500, msMax: 2_000, timesSample: 50 }
 
-/** Tells the supervisor the memory of each instance with `mem_limit` that is ready or in its grace period, until `signal` aborts. */
+/** Tells the supervisor the memory of each instance with `mem_limit` that is ready or stopping, until `signal` aborts. */
 export async function watchMemoryLimits(
   { clock, supervisor, measureMemory }: MemoryLimitsDeps,
   signal: AbortSignal,
@@ -22,10 +22,7 @@ export async function watchMemoryLimits(
     supervisor
       .services()
       .filter(({ spec }) => spec.mem_limit !== undefined)
-      .filter(
-        ({ state, gracePeriod }) =>
-          state === 'ready' || (state === 'stopping' && gracePeriod?.aborted === false),
-      )
+      .filter(({ state }) => state === 'ready' || state === 'stopping')
   const pauseAfter = (tookMs: number) =>
     Math.min(PAUSE.msMax, Math.max(PAUSE.msMin, tookMs * PAUSE.timesSample))
   while (!signal.aborted) {

@@ -15,7 +15,13 @@ import { StopTimes, type Urgency } from '../grace-period.ts'
 import { MemoryTrend } from '../memory-trend.ts'
 import { ProbeExplainer, readinessTargetOf } from '../probe-rules.ts'
 import type { CheckLimit, ServiceReason } from '../reason.ts'
-import { isBroken, type MemoryUse, repeatedUseOf, type ReplaceCause } from '../replacement.ts'
+import {
+  isBroken,
+  isRunaway,
+  type MemoryUse,
+  repeatedUseOf,
+  type ReplaceCause,
+} from '../replacement.ts'
 import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import { endpointOf, type Owner, saysWhenReady, type ServiceSpec } from '../spec.ts'
@@ -189,6 +195,11 @@ export class Service implements ManagedService {
 
   /** Takes a sample of the memory. The grace period of a stop ends at the limit. @returns true if a new instance should take its place */
   addMemorySample(use: MemoryUse): boolean {
+    if (isRunaway(this.replaceCause, use)) {
+      this.replaceCause = { ...use, code: 'memory-limit', lastedMs: this.replaceCause.lastedMs }
+      this.stop(undefined, 0)
+      return false
+    }
     if (this.state === 'stopping') {
       if (use.bytes >= use.limitBytes) this.hurry()
       return false
