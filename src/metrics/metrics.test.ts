@@ -29,6 +29,7 @@ const SERVER: ServerCounters = {
   status: 'UP',
   isHttp: true,
   isBackup: false,
+  isCheckLate: false,
   open: 0,
   queued: 0,
   maxconn: undefined,

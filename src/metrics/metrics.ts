@@ -163,7 +163,12 @@ export class Metrics {
     const hasTraffic = [...ofPools.pools.values()].some(pool => pool.requests + pool.open > 0)
     const ofServers = await this.#serverSampler.read(atMs, hasTraffic)
     this.#backups = ofServers.backups
-    return { atMs, wallMs, spanMs, visitors, ...ofPools, ...ofServers }
+    const timed = groupBy(ofPools.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
+    const servers = ofServers.servers.map(server => {
+      const answers = timed.get(`${server.pool} ${server.address}`)
+      return answers ? { ...server, recentMs: sumOf(answers, 'ms') / answers.length } : server
+    })
+    return { atMs, wallMs, spanMs, visitors, ...ofPools, ...ofServers, servers }
   }
 
   /** A pool that is gone loses its series. */

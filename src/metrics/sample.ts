@@ -111,6 +111,8 @@ export interface ServerSample {
   readonly queued: number
   /** The mean time until an answer began, over the last 1,024 requests, however old they are (`rtime`). */
   readonly meanMs: number
+  /** The mean time of the answers in this sample, from the access log. Undefined if the log has none. */
+  readonly recentMs?: number | undefined
   /** The servers in HAProxy that have this address, by their names there. */
   readonly backends: readonly {
     readonly backend: string
@@ -122,6 +124,8 @@ export interface ServerSample {
     readonly uploads: number
     /** Undefined without a limit. */
     readonly maxconn: number | undefined
+    /** The server is up, but its last health check has timed out. */
+    readonly isCheckLate?: boolean
   }[]
 }
 

@@ -129,7 +129,7 @@ export class ServerSampler {
       tunnels: sumOf(sessions, 'tunnels'),
       queued: sumOf(rows, 'queued'),
       meanMs: meanMsOf(rows),
-      backends: rows.map(({ backend, server, requests, open, maxconn }, i) => ({
+      backends: rows.map(({ backend, server, requests, open, maxconn, isCheckLate }, i) => ({
         backend,
         server,
         requests,
@@ -137,6 +137,7 @@ export class ServerSampler {
         long: sessions[i]?.long ?? 0,
         uploads: this.#long.get(`${backend}/${server}`)?.uploads ?? 0,
         maxconn,
+        ...(isCheckLate && { isCheckLate }),
       })),
     }
   }

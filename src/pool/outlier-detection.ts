@@ -127,8 +127,8 @@ export class OutlierDetection {
     const trafficOf = (key: string) => traffic.get(key) ?? NO_TRAFFIC
     const judged = servers.filter(({ wanted }) => settingsOf(wanted.pool) !== undefined)
     const speeds = judged.filter(isServing).map(({ key, wanted: { pool } }) => {
-      const { meanMs: responseMs, requests } = trafficOf(key)
-      return { key, pool, responseMs, requests }
+      const { meanMs: responseMs, recentMs, requests } = trafficOf(key)
+      return { key, pool, responseMs, recentMs, requests }
     })
     this.#slowServers.sample(speeds, nowMs)
     const before = this.#outliers

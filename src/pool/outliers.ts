@@ -17,6 +17,8 @@ export interface Traffic {
   readonly open: number
   /** The mean time until an answer began, ms, over the last 1024 requests. */
   readonly meanMs: number
+  /** The mean time of the answers since the last sample, ms. Undefined if it is not known. */
+  readonly recentMs?: number | undefined
 }
 
 export const NO_TRAFFIC: Traffic = { requests: 0, answers: 0, errors: 0, broken: 0, open: 0, meanMs: 0 }

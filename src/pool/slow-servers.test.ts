@@ -98,3 +98,16 @@ test('weights are whole numbers up to 256, and do not change while no server is 
     4, 8, 8,
   ])
 })
+
+test('a server that is fast again keeps its traffic, although its long average is still high', () => {
+  const slow = new SlowServers()
+  const samples = [20, 20, 200].map((responseMs, i) => ({
+    key: `s${i}`,
+    pool: 'web',
+    responseMs,
+    recentMs: 25,
+    requests: 100,
+  }))
+  for (let look = 0; look < 10; look++) slow.sample(samples, later())
+  expect(sharesOf(slow, 3)).toEqual([1, 1, 1])
+})

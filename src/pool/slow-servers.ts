@@ -5,6 +5,8 @@ export interface SpeedSample {
   readonly pool: string
   /** Average response time of the last 1024 answers, ms. */
   readonly responseMs: number
+  /** Average response time since the last sample, ms. Undefined if it is not known. */
+  readonly recentMs?: number | undefined
   /** Number of requests since the last sample. */
   readonly requests: number
 }
@@ -26,6 +28,8 @@ const ROUNDING_MS = 1 // HAProxy gives response times in whole milliseconds
 interface History {
   /** Requests since the server was last compared. */
   requests: number
+  /** The highest `recentMs` since the last comparison. */
+  recentMsMax?: number | undefined
   slowInARow: number
   goodInARow: number
   share: number
@@ -43,8 +47,8 @@ export class SlowServers {
   sample(samples: readonly SpeedSample[], nowMs: number): void {
     const present = new Set(samples.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!present.has(key)) this.#histories.delete(key)
-    for (const { key, requests } of samples) {
-      const history = this.#histories.get(key) ?? {
+    for (const { key, requests, recentMs } of samples) {
+      const history: History = this.#histories.get(key) ?? {
         requests: 0,
         slowInARow: 0,
         goodInARow: 0,
@@ -52,6 +56,7 @@ export class SlowServers {
       }
       this.#histories.set(key, history)
       history.requests += requests
+      if (recentMs !== undefined) history.recentMsMax = Math.max(recentMs, history.recentMsMax ?? 0)
     }
     if (nowMs < this.#nextComparisonMs) return
     this.#nextComparisonMs = nowMs + COMPARE_EVERY_MS
@@ -82,9 +87,12 @@ export class SlowServers {
     return count
   }
 
-  #compare(key: string, responseMs: number, medianMs: number, pool: readonly SpeedSample[]): void {
+  #compare(key: string, meanMs: number, medianMs: number, pool: readonly SpeedSample[]): void {
     const history = this.#histories.get(key)
     if (history === undefined) return
+    // The long average stays high for minutes after a slow time.
+    const responseMs = Math.min(meanMs, history.recentMsMax ?? meanMs)
+    history.recentMsMax = undefined
     const isSlow = responseMs > SLOW_RATIO * medianMs && responseMs > medianMs + SLOW_MS
     const isGood = responseMs <= GOOD_RATIO * medianMs + ROUNDING_MS
     history.slowInARow = isSlow ? history.slowInARow + 1 : 0

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import { parseStructure } from '../file/config-structure.ts'
-import { ConnectionLimits, type ServerTraffic } from './connection-limits.ts'
+import { ConnectionLimits, lateCheckCommands, type ServerTraffic } from './connection-limits.ts'
 
 /** A pool with one server. `second` lets a second of its traffic pass, and returns its limit in HAProxy. */
 function poolWith(
@@ -103,4 +103,14 @@ test('a limit that a former agent has set for a surge does not stay', () => {
 test("a backend with the user's own maxconn, or without timeout queue, is left alone", () => {
   for (const line of ['timeout queue 5s\ndefault-server maxconn 7', 'timeout connect 1s'])
     expect(poolWith({ concurrency: 2, line })({ ...FULL, maxconn: 7 })).toBeUndefined()
+})
+
+test('a late check is forgotten only while its server gives good answers', () => {
+  const commandsFor = (answers: number, errors: number, isCheckLate = true) => {
+    const backends = [{ backend: 'web', server: 'slot1', isCheckLate }]
+    const servers = [{ answers, errors, backends } as unknown as ServerTraffic]
+    return lateCheckCommands({ spanMs: 1_000, servers, pools: new Map() })
+  }
+  expect(commandsFor(9, 1)).toEqual([{ kind: 'health-up', server: 'web/slot1' }])
+  expect([commandsFor(0, 0), commandsFor(9, 9), commandsFor(9, 0, false)]).toEqual([[], [], []])
 })

@@ -22,6 +22,7 @@ export interface ServerTraffic extends Traffic {
     readonly long: number
     readonly uploads: number
     readonly maxconn?: number | undefined
+    readonly isCheckLate?: boolean
   }[]
 }
 
@@ -164,6 +165,17 @@ export class ConnectionLimits {
     const found = this.#overflows.get(name)?.slots
     return found === undefined ? declared : Math.min(found, declared ?? found)
   }
+}
+
+/**
+ * Returns the commands that make HAProxy forget a late check of a server that answers visitors. A check needs a new
+ * connection, and can wait in a full backlog for longer than any timeout, while open connections are served.
+ */
+export function lateCheckCommands({ servers }: TrafficSample): Command[] {
+  return servers
+    .flatMap(({ answers, errors, backends }) => (answers > errors ? backends : []))
+    .filter(({ isCheckLate }) => isCheckLate)
+    .map(({ backend, server }) => ({ kind: 'health-up', server: `${backend}/${server}` }))
 }
 
 /**

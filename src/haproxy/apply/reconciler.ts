@@ -34,7 +34,7 @@ import type { ReloadPlan } from '../plan/plan.ts'
 import { type Command, commandLine } from '../runtime/commands.ts'
 import type { FormerState } from './adoption.ts'
 import { AttachedFiles } from './attached-files.ts'
-import { ConnectionLimits, type TrafficSample } from './connection-limits.ts'
+import { ConnectionLimits, lateCheckCommands, type TrafficSample } from './connection-limits.ts'
 import { type DecisionDeps, Decisions } from './decisions.ts'
 import { Drift } from './drift.ts'
 import { type Author, type Cause, changesBetween, type Receipt, ReceiptLog } from './receipts.ts'
@@ -147,6 +147,7 @@ export class Reconciler {
   sample(sample: TrafficSample): boolean {
     const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined) // the next sample tries again
+    this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined) // the same
     return this.decisions.sample(sample, this.#lastObserved?.servers) || hasNewLimits
   }
 

@@ -7,7 +7,7 @@ export type Command =
   | AttachmentCommand
   | { readonly kind: 'cookie-key'; readonly backend: string; readonly key: string }
   | { readonly kind: 'state'; readonly server: string; readonly to: Admin }
-  | { readonly kind: 'health-down'; readonly server: string }
+  | { readonly kind: 'health-down' | 'health-up'; readonly server: string }
   | { readonly kind: 'addr'; readonly server: string; readonly ip: string; readonly port: number }
   | { readonly kind: 'weight'; readonly server: string; readonly to: number }
   | { readonly kind: 'maxconn'; readonly server: string; readonly to: number }
@@ -19,6 +19,8 @@ export function commandLine(command: Command): string {
       return `set server ${command.server} state ${command.to}`
     case 'health-down':
       return `set server ${command.server} health down`
+    case 'health-up':
+      return `set server ${command.server} health up`
     case 'addr':
       return `set server ${command.server} addr ${command.ip} port ${command.port}`
     case 'weight':

@@ -111,6 +111,8 @@ function serverCountersOf(row: StatRow) {
     status: row('status'),
     isHttp,
     isBackup: row('bck') === '1',
+    /** The server is up, but its last check has timed out. More such checks would take it out. */
+    isCheckLate: /^UP \d/.test(row('status')) && row('check_status').endsWith('L7TOUT'),
     open: count('scur'),
     queued: count('qcur'),
     maxconn: count('slim') || undefined,
