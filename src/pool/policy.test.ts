@@ -156,7 +156,7 @@ test('the reason for a plain server is never that it was announced', () => {
 
 test('a flapping server is drained until its ejection is over, unless it is the last one', () => {
   const ejected = decisionOn({ ejectedUntilMs: 110_000 })
-  expect(held).toMatchObject({ targetState: 'drain', recheckAtMs: 110_000 })
+  expect(ejected).toMatchObject({ targetState: 'drain', recheckAtMs: 110_000 })
   expect(ejected.reason).toEqual({ code: 'ejected-flapping', forMs: 10_000 })
   expect(stateOf({ ejectedUntilMs: 110_000, othersServing: 0 })).toBe('ready')
   expect(stateOf({ ejectedUntilMs: 110_000, isProven: false })).toBe('entering')
