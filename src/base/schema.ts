@@ -66,19 +66,6 @@ export const unquotedPath = line
   .regex(/^[A-Za-z0-9_.:@/,=+-]{1,255}$/, 'takes a path of letters, digits and _ . : @ / , = + -')
   .register(pathSchemas, { isPath: true })
 
-/** The settings of each connection that can use TLS. */
-export const tlsFiles = {
-  ca_file: path
-    .optional()
-    .describe("The authority that has signed its certificate. Default: Node's list."),
-  cert_file: path.optional().describe('A client certificate.'),
-  key_file: path.optional().describe('The key of the client certificate.'),
-  server_name: line
-    .min(1, 'must not be empty')
-    .optional()
-    .describe('The name in its certificate. Default: the host of the address.'),
-}
-
 /** Names have no characters that are special in tags, file names or HAProxy's files. */
 const NAME = /^[A-Za-z0-9][A-Za-z0-9_-]{0,47}$/
 const NAME_RULE = 'letters, digits, - and _, starting with a letter or digit, at most 48'

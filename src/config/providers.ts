@@ -1,6 +1,7 @@
 /** The section `providers`: how to reach registries and engines. Each setting beats the variable of its tool. */
 import type * as z from 'zod'
-import { conflict, line, listOf, path, settings, tlsFiles } from '../base/schema.ts'
+import { line, listOf, path, settings } from '../base/schema.ts'
+import { login, missingHalves, tlsFiles, tokenFile } from '../outbound/schema.ts'
 
 const ADDRESSES_MAX = 16
 
@@ -18,23 +19,9 @@ const addresses = (description: string) =>
     .optional()
     .describe(description)
 
-const tokenFile = path.optional().describe('A file with the token. It is read for each request.')
-
-const login = {
-  user: line.min(1, 'must not be empty').optional().describe('The user as whom Muster logs in.'),
-  password_file: path
-    .optional()
-    .describe("A file with the user's password. It is read for each login."),
-}
-
 function connection<T extends z.ZodRawShape>(address: string, more: T) {
   return settings({ address: addresses(address), ...more, ...tlsFiles })
-    .superRefine((given, context) => {
-      if ('cert_file' in given !== 'key_file' in given)
-        context.issues.push(conflict([], 'cert_file and key_file need each other'))
-      if ('user' in given !== 'password_file' in given)
-        context.issues.push(conflict([], 'user and password_file need each other'))
-    })
+    .check(({ value, issues }) => void issues.push(...missingHalves(value)))
     .optional()
 }
 

@@ -1,21 +1,21 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../lab/simulator/index.ts'
 import { seededRandom } from '../base/index.ts'
-import { copyLog, type LogCopy } from './copy-log.ts'
+import { type Attempt, copyLog } from './copy-log.ts'
 import { MemoryLog } from './memory-log.ts'
 import type { LogSink } from './sink.ts'
 
 /** Starts a copy into a sink that runs `before` in each write. */
-function startCopy(before: (signal: AbortSignal) => unknown, more: Partial<LogCopy> = {}) {
+function startCopy(before: (signal: AbortSignal) => unknown) {
   const [clock, source, stop] = [new VirtualClock(), new MemoryLog(), new AbortController()]
   const written: string[] = []
-  const failures: string[] = []
+  const failures = new Set<string>()
   const write: LogSink['write'] = async (lines, signal) => {
     await before(signal)
     written.push(...lines.map(({ text }) => text))
   }
-  const onFailure = (reason: string) => void failures.push(reason)
-  const copy = { source, sink: () => ({ name: 'test', write }), after: '', onFailure, ...more }
+  const onAttempt = (attempt: Attempt) => 'problem' in attempt && failures.add(attempt.problem)
+  const copy = { source, sink: { name: 'test', write }, after: '', onAttempt }
   const ended = copyLog(copy, clock, stop.signal)
   const pass = async (ms: number) => {
     for (let passed = 0; passed < ms; passed += 250) {
@@ -30,7 +30,7 @@ function startCopy(before: (signal: AbortSignal) => unknown, more: Partial<LogCo
 const hang = (signal: AbortSignal) =>
   new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
 
-test('a sink that was down gets each line once, and each outage is reported once', async () => {
+test('a sink that was down gets each line once', async () => {
   let isDown = false
   const { add, pass, written, failures } = startCopy(() => isDown && Promise.reject(new Error('down')))
   for (const outage of ['a', 'b']) {
@@ -42,15 +42,7 @@ test('a sink that was down gets each line once, and each outage is reported once
     await pass(6_000)
   }
   expect(written).toEqual(['a1', 'a2', 'b1', 'b2'])
-  expect(failures).toEqual(['down', 'down'])
-})
-
-test('no line is repeated because the position cannot be saved', async () => {
-  const savePosition = () => Promise.reject(new Error('the disk is full'))
-  const { add, pass, written, failures } = startCopy(() => undefined, { savePosition })
-  add('a')
-  await pass(20_000)
-  expect({ written, failures }).toEqual({ written: ['a'], failures: ['the disk is full'] })
+  expect([...failures]).toEqual(['down'])
 })
 
 test('the last lines are copied after the stop', async () => {
@@ -65,7 +57,7 @@ test('a sink that hangs is reported, and delays the stop by only a second', asyn
   const { add, pass, stop, ended, failures } = startCopy(hang)
   add('a')
   await pass(16_000)
-  expect(failures).toEqual(['the lines were not taken in time'])
+  expect([...failures]).toEqual(['the lines were not taken in time'])
   stop.abort()
   await pass(1_000)
   await ended
@@ -89,7 +81,13 @@ test('after a failure the same page is sent again, after pauses that grow and di
     return Promise.reject(new Error('down'))
   }
   source.add({ atMs: 0, text: 'first' })
-  const copy = { source, sink: () => ({ name: 'test', write }), after: '', random: seededRandom(1) }
+  const copy = {
+    source,
+    sink: { name: 'test', write },
+    after: '',
+    random: seededRandom(1),
+    onAttempt() {},
+  }
   void copyLog(copy, clock, new AbortController().signal)
   while (attempts.length < 10) {
     await new Promise(setImmediate)

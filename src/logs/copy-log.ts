@@ -1,19 +1,16 @@
-import { type Clock, messageOf, type Random, sleep, type Timer } from '../base/index.ts'
+import { backoffMs, type Clock, messageOf, type Random, sleep, type Timer } from '../base/index.ts'
 import type { LogLine, LogSink, LogSource, Rejected, SourcePage } from './sink.ts'
 
 /** Says which log goes where. */
 export interface LogCopy<Line extends LogLine = LogLine> {
   readonly source: LogSource<Line>
-  /** Asked before each page, because settings can change. While there is no sink, lines are skipped. */
-  readonly sink: () => LogSink<Line> | undefined
+  readonly sink: LogSink<Line>
   /** The position at which the copy begins, as `LogSource.read` takes it. */
-  readonly after: string | undefined
-  /** Keeps the position for the next agent. Called only when the sink has the lines before it. */
-  readonly savePosition?: (position: string | undefined) => Promise<void>
-  /** Called once for each outage. */
-  readonly onFailure?: (reason: string, sink: LogSink<Line> | undefined) => void
-  /** Called after each attempt to copy a page, also an empty one. */
-  readonly onAttempt?: (attempt: Attempt) => void
+  readonly after: string
+  /** Keeps the position for the next agent, when the sink has the lines before it. It must not reject. */
+  readonly savePosition?: (position: string) => Promise<void>
+  /** Hears of each attempt to copy a page, also an empty one. */
+  readonly onAttempt: (attempt: Attempt) => void
   /** Spreads the pauses after failures, so that many hosts do not come back to a sink at once. */
   readonly random?: Random
   /** The time for one write. Default: 10 s. */
@@ -27,8 +24,7 @@ export type Attempt =
   | { readonly count: number; readonly rejected: Rejected | undefined }
 
 const POLL_MS = 250
-/** The pause after a failure doubles from the first value to the second. */
-const RETRY_MS = { min: 500, max: 5_000 }
+const RETRY = { minMs: 500, maxMs: 5_000 }
 const WRITE_MS_MAX = 10_000
 const LAST_LINES_MS = 1_000
 /** After the stop, a sink that is down gets so many attempts, in two seconds. */
@@ -59,8 +55,7 @@ export async function copyLog<Line extends LogLine>(
 }
 
 function retryMsAfter(failures: number, random: Random | undefined): number {
-  const fullMs = Math.min(RETRY_MS.max, RETRY_MS.min * 2 ** (failures - 1))
-  return fullMs * (1 - (random?.float() ?? 0) / 2)
+  return backoffMs(RETRY, failures - 1) * (1 - (random?.float() ?? 0) / 2)
 }
 
 class PageCopier<Line extends LogLine> {
@@ -68,53 +63,33 @@ class PageCopier<Line extends LogLine> {
   failures = 0
   readonly #copy: LogCopy<Line>
   readonly #deadline: Deadline
-  #position: string | undefined
-  #saved: string | undefined
-  #canSave = true
+  #position: string
   /** The page that the sink has not confirmed. */
   #page: SourcePage<Line> | undefined
 
   constructor(copy: LogCopy<Line>, deadline: Deadline) {
     this.#copy = copy
     this.#deadline = deadline
-    this.#position = this.#saved = copy.after
+    this.#position = copy.after
   }
 
   async copyPage(): Promise<'more' | 'done' | 'failed'> {
-    const { source, onAttempt, onFailure } = this.#copy
-    const sink = this.#copy.sink()
+    const { source, sink, onAttempt, savePosition } = this.#copy
     try {
-      const page = (this.#page = sink && (this.#page ?? (await source.read(this.#position))))
-      const lines = page?.lines ?? []
+      const { lines, next, more } = (this.#page ??= await source.read(this.#position))
       const rejected =
-        sink && lines.length > 0
-          ? await this.#deadline.limit(signal => sink.write(lines, signal))
-          : undefined
+        lines.length > 0 ? await this.#deadline.limit(signal => sink.write(lines, signal)) : undefined
       const wasRepeated = this.failures > 0 // then `more` is out of date
       this.#page = undefined
-      this.#position = page?.next
       this.failures = 0
-      onAttempt?.({ count: lines.length, rejected: rejected ?? undefined })
-      await this.#save(sink)
-      return page?.more === true || wasRepeated ? 'more' : 'done'
+      onAttempt({ count: lines.length, rejected: rejected ?? undefined })
+      if (next !== this.#position) await savePosition?.(next)
+      this.#position = next
+      return more || wasRepeated ? 'more' : 'done'
     } catch (failure) {
-      const problem = messageOf(failure)
-      onAttempt?.({ problem })
-      if (this.failures++ === 0) onFailure?.(problem, sink)
+      this.failures++
+      onAttempt({ problem: messageOf(failure) })
       return 'failed'
-    }
-  }
-
-  /** A full disk, on which the position cannot be saved, neither repeats a line nor delays the next. */
-  async #save(sink: LogSink<Line> | undefined): Promise<void> {
-    if (this.#position === this.#saved) return
-    try {
-      await this.#copy.savePosition?.(this.#position)
-      this.#saved = this.#position
-      this.#canSave = true
-    } catch (failure) {
-      if (this.#canSave) this.#copy.onFailure?.(messageOf(failure), sink)
-      this.#canSave = false
     }
   }
 }

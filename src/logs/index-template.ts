@@ -5,7 +5,7 @@ const keyword = { type: 'keyword', ignore_above: 1_024 }
 const long = { type: 'long' }
 const fields = (properties: object) => ({ properties })
 
-/** Has each field of `toEcs`. */
+/** The mapping has each field of `toEcs`. */
 const MAPPINGS = {
   dynamic: false,
   properties: {

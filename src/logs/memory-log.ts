@@ -17,9 +17,9 @@ export class MemoryLog implements LogSource {
     return true
   }
 
-  read(after: string | undefined): SourcePage {
+  read(after: string): SourcePage {
     const end = this.#begin + this.#lines.length
-    const passed = this.#lines.splice(0, (after === undefined ? end : Number(after)) - this.#begin)
+    const passed = this.#lines.splice(0, Number(after) - this.#begin)
     this.#begin += passed.length
     for (const { text } of passed) this.#characters -= text.length + 1
     // With `more`, the reader comes back at once, and so makes room. A slow trickle is not worth that.

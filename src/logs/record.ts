@@ -14,11 +14,11 @@ export interface LogRecord extends LogLine {
   readonly instance?: string | undefined
   /** Sorts the records of one log. Many of them share a time. */
   readonly offset: number
-  /** Only in `access`, if the line has Muster's format. */
+  /** The fields of a request. Only a line of `access` in Muster's format has them. */
   readonly request?: RequestFields | undefined
-  /** Only in `history`. `json` is the whole record of the journal, and `text` its sentence. */
+  /** The event of a record in `history`. `json` is the whole record of the journal, and `text` its sentence. */
   readonly event?: { readonly kind: string; readonly json: string } | undefined
-  /** Only in `gap`. Undefined there: the size is not known. */
+  /** The size of a `gap`, if it is known. */
   readonly lostBytes?: number | undefined
 }
 
@@ -30,7 +30,7 @@ export interface RequestFields {
   readonly host?: string | undefined
   readonly method: string
   readonly path: string
-  /** Undefined if there was no answer. */
+  /** The status is undefined if there was no answer. */
   readonly status?: number | undefined
   readonly ms: number
   readonly pool: string
@@ -41,11 +41,11 @@ export interface RequestFields {
   readonly ending?: string | undefined
 }
 
-/** How one key of `log.ship` is doing. The counts begin with the start of the agent. */
+/** The state of one sink. The counts begin with the start of the agent. */
 export interface SinkStatus {
   /** The key in `log.ship`. */
   readonly sink: string
-  /** Its URL or path. */
+  /** The URL or path of the sink. */
   readonly target: string
   /** The bytes in this host's logs that the sink has not confirmed. */
   readonly behindBytes: number
@@ -54,12 +54,12 @@ export interface SinkStatus {
   readonly shippedRecords: number
   /** Lines that were deleted before the sink had them. */
   readonly lostBytes: number
-  /** How often a log was found emptied or shortened. Lines may be lost then. */
+  /** The number of times that a log was found emptied or shortened. Lines may be lost then. */
   readonly gapsWithoutSize?: number | undefined
   /** Records that the sink has refused for good, with its words about the last one. */
   readonly rejected?:
     | { readonly records: number; readonly reason: string; readonly agoMs: number }
     | undefined
-  /** Why the last write has failed, and for how long writes have been failing. */
+  /** The problem of the last write, and the time for which writes have been failing. */
   readonly failure?: { readonly problem: string; readonly forMs: number } | undefined
 }

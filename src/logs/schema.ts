@@ -1,6 +1,7 @@
 /** The setting `log.ship`. It has one key for each sink. */
 import * as z from 'zod'
-import { conflict, line, path, section, settings, tlsFiles } from '../base/schema.ts'
+import { conflict, line, path, section, settings } from '../base/schema.ts'
+import { login, missingHalves, tlsFiles, tokenFile } from '../outbound/schema.ts'
 import { syslogProblem } from './syslog-url.ts'
 
 const url = line
@@ -10,15 +11,7 @@ const url = line
     'must not have a password in it; use user and password_file',
   )
 
-const login = {
-  user: line.min(1, 'must not be empty').optional().describe('The user for basic authentication.'),
-  password_file: path
-    .optional()
-    .describe("A file with the user's password. It is read for each request."),
-  token_file: path.optional().describe('A file with a token. It is read for each request.'),
-}
-
-/** A URL, or a map with `url` and more settings. */
+/** Returns the schema of a sink: a URL, or a map with `url` and more settings. */
 function sink<T extends z.ZodRawShape>(more: T) {
   const map = settings({ url: url.describe('Where the lines go.'), ...more })
   return z
@@ -35,12 +28,13 @@ const headerName = line
   .regex(/^[\w-]{1,100}$/, "a header's name is letters, digits, - and _")
   .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets')
 
-/** Like `sink`, for HTTP with a login and TLS. */
+/** Returns the schema of a sink that uses HTTP, with a login and TLS. */
 function httpSink<T extends z.ZodRawShape>(more: T) {
   const map = settings({
     url: httpUrl.describe('Where the lines go.'),
     ...more,
     ...login,
+    token_file: tokenFile,
     ...tlsFiles,
   }).check(({ value, issues }) => void issues.push(...httpConflicts(value)))
   return z
@@ -53,16 +47,10 @@ function httpSink<T extends z.ZodRawShape>(more: T) {
 
 function httpConflicts(given: Readonly<Record<string, unknown>>) {
   const has = (key: string) => given[key] !== undefined
-  const needs = (key: string, other: string) =>
-    has(key) && !has(other) ? [conflict([key], `needs ${other}`)] : []
   const [first, ...more] = ['password_file', 'api_key_file', 'token_file'].filter(has)
   const unused = String(given['url']).startsWith('http://') ? Object.keys(tlsFiles).filter(has) : []
   return [
-    ...needs('user', 'password_file'),
-    ...needs('password_file', 'user'),
-    ...needs('cert_file', 'key_file'),
-    ...needs('key_file', 'cert_file'),
-    ...needs('token_header', 'token_file'),
+    ...missingHalves(given),
     ...more.map(key => conflict([key], `cannot be used together with ${first}`)),
     ...unused.map(key => conflict([key], 'needs a url with https://')),
   ]
@@ -107,6 +95,7 @@ export const ship = section({
     .check(({ value, issues }) => {
       const problem = value && syslogProblem(value)
       if (problem !== undefined) issues.push(conflict([], problem))
+      else issues.push(...missingHalves(value ?? {}))
     })
     .describe(
       'A syslog server: `relp://HOST:2514`, `relp+tls://HOST:2514`, `tcp://HOST:514` or `tls://HOST:6514`.',

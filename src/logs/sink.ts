@@ -34,8 +34,8 @@ export interface Rejected {
 
 /** A log that is read page by page. */
 export interface LogSource<Line extends LogLine = LogLine> {
-  /** @param after `next` of an earlier page. Empty: the oldest line. Undefined: the end of the log */
-  read(after: string | undefined): SourcePage<Line> | Promise<SourcePage<Line>>
+  /** @param after `next` of an earlier page. Empty: the oldest line */
+  read(after: string): SourcePage<Line> | Promise<SourcePage<Line>>
 }
 
 export interface SourcePage<Line extends LogLine = LogLine> {

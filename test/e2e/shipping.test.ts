@@ -2,7 +2,14 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import {
+  ask,
+  linesOf,
+  PATIENT_CHECK,
+  Tier,
+  type TierAgent,
+  untilReady,
+} from '../../lab/harness/tier.ts'
 import { until } from '../../lab/harness/wait.ts'
 
 interface Shipped {
@@ -78,4 +85,21 @@ test('an agent whose sink is down says at its stop how much is left, and the nex
   tier.muster('n1', 1, {}, sinkAt(file))
   await until(() => textsIn(file, 'service').includes('goodbye'))
   expect(textsIn(file, 'service')[0]).toBe('line 0')
+})
+
+test('balancer.access_log writes each request into a file, and apply changes the file', async () => {
+  await using tier = await Tier.open()
+  const [first, second] = [join(tier.directory, 'first.log'), join(tier.directory, 'second.log')]
+  const balancer = tier.balancer({}, {}, PATIENT_CHECK, { access_log: first })
+  tier.backend('web-2', 2)
+  await untilReady(balancer, ['web-2'])
+  await ask(`${tier.site}one`)
+  await until(() => linesOf(first).length > 0)
+  const path = join(balancer.directory, 'muster.yaml')
+  writeFileSync(path, readFileSync(path, 'utf8').replace(first, second))
+  await tier.ask(balancer, 'apply')
+  await ask(`${tier.site}two`)
+  await until(() => linesOf(second).length > 0)
+  expect(linesOf(first)).toEqual([expect.stringMatching(/Z \S+ GET \/one \d+ \d+ ms web\/web-2 /)])
+  expect(linesOf(second)).toEqual([expect.stringContaining('GET /two')])
 })

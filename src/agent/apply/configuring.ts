@@ -54,7 +54,9 @@ interface ConfiguringDeps {
   readonly handlers: EventHandlers
   readonly tags: NodeTags
   readonly overrides?: Overrides
-  readonly shipping?: { configure(settings: AgentConfig['log']): Promise<void> }
+  readonly shipping?: {
+    configure(changes: { log?: AgentConfig['log']; accessLog?: string | boolean }): Promise<void>
+  }
 }
 
 /** The configuration to which a failed `apply` returns. */
@@ -274,6 +276,7 @@ export class Configuring {
     await certificates?.prepare(hosts, acme)
     const receipt = await balancing?.apply(next, order, providers)
     certificates?.configure(hosts, acme)
+    await this.#deps.shipping?.configure({ accessLog: next.settings.access_log })
     if (order.actor !== 'watch') certificates?.requestRetry()
     return receipt
   }
@@ -334,7 +337,7 @@ export class Configuring {
     this.#inForce = { ...next, balancer: balancer && (next.balancer ?? balancer) }
     this.#deps.overrides?.configure(scaledNamesIn(this.#inForce))
     handlers.replace(next.event_handlers.map(parseHandler))
-    await this.#deps.shipping?.configure(next.log)
+    await this.#deps.shipping?.configure({ log: next.log })
     await tags.set(ownTags)
     await saveFiles(next)
   }

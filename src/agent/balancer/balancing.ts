@@ -29,7 +29,6 @@ import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/
 import { concurrenciesIn, type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
 import type { DockerProvider, Providers } from '../../providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
-import { copyAccessLog } from './copy-access-log.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { ACCESS_LOG } from '../../logs/index.ts'
 import { AccessLogReader, Metrics } from '../../metrics/index.ts'
@@ -299,7 +298,6 @@ export async function startBalancing(
   }
   scope.defer(supervisor.onOutput('balancer', print))
   const haproxyProcess = haproxyProcessOf(supervisor)
-  const isLogNew = !supervisor.loggedServices().includes(ACCESS_LOG)
   const balancerConfig = balancerConfigOf(config, { ...initial, settings }, ip)
   const balancerDeps = { clock, log, haproxyProcess }
   balancer = scope.use(await haproxy.startBalancer(balancerConfig, balancerDeps, signal))
@@ -345,17 +343,6 @@ export async function startBalancing(
       if (after === 'down') providers.doubt(toNamedServer(pool, server, address))
     }),
   )
-  const copyDeps = {
-    clock,
-    log,
-    supervisor,
-    balancer,
-    isLogNew,
-    target: () => balancing.settings().access_log,
-    syslogFacility: config.log.syslog_facility,
-    positionPath: join(config.state_dir, 'access-log.copied'),
-  }
-  scope.run(stop => copyAccessLog(copyDeps, stop))
   balancing.updateServers()
   return balancing
 }

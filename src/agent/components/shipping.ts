@@ -1,11 +1,22 @@
 import { componentLog, isMainOfContainer } from '../../base/index.ts'
-import type { AgentConfig } from '../../config/index.ts'
-import type { KeptLines, SinkStatus } from '../../logs/index.ts'
-import type { HostLogs, Shipper } from '../../shipping/index.ts'
+import { type AgentConfig, type BalancerSettings, facilityNumber } from '../../config/index.ts'
+import {
+  type HostLogs,
+  type KeptLines,
+  loadShipper,
+  type Shipper,
+  type ShippingSettings,
+  type SinkStatus,
+} from '../../logs/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { hostLogsOf } from '../services/logs.ts'
 import type { HostContext, NodeContext } from './context.ts'
+
+interface Settings {
+  readonly log: AgentConfig['log']
+  readonly accessLog: BalancerSettings['access_log'] | undefined
+}
 
 /** The time for the last lines. A host keeps the rest for its next agent, but a container may be removed. */
 const LAST_LINES_MS_MAX = { host: 5_000, container: 30_000 }
@@ -13,41 +24,48 @@ const LAST_LINES_MS_MAX = { host: 5_000, container: 30_000 }
 const DOCKER_STOP_MS = 10_000
 
 /**
- * Prepares `log.ship`. This comes before the services, so that no line is deleted that a sink lacks.
+ * Prepares `log.ship` and the copy of `balancer.access_log`. This comes before the services, so that no line is deleted that a sink lacks.
  * And so it ends after them, and after the journal.
  */
 export async function prepareShipping(host: HostContext): Promise<Shipping> {
   const shipping = new Shipping(host)
   host.scope.defer(() => shipping.end())
-  await shipping.configure(host.config.log)
+  await shipping.configure({})
   return shipping
 }
 
-/** Ships the logs of this host. Until `log.ship` has a sink, it loads nothing and does no work. */
+/** Ships the logs of this host. Until there is a sink, it loads nothing and does no work. */
 export class Shipping {
   readonly #host: HostContext
+  #settings: Settings
   #shipper: Shipper | undefined
   #logs: HostLogs | undefined
   #stopBeganMs: number | undefined
-  /** Set if the host stops, and not only the agent. */
+  /** This signal exists if the host stops, and not only the agent. */
   #forcedStop: AbortSignal | undefined
 
   constructor(host: HostContext) {
     this.#host = host
+    this.#settings = { log: host.config.log, accessLog: host.config.balancer?.access_log }
   }
 
   readonly keptLines: KeptLines = (path, generation) => this.#shipper?.keptLines(path, generation)
 
   /** Returns how each sink of `log.ship` is doing. */
   status(): SinkStatus[] {
-    return this.#shipper?.status() ?? []
+    return this.#shipper?.status().filter(({ sink }) => sink in this.#settings.log.ship) ?? []
   }
 
-  async configure(settings: AgentConfig['log']): Promise<void> {
-    const hasSink = Object.values(settings.ship).some(sink => sink !== undefined)
+  /** Changes some of the settings. A rollback, for example, changes only those of the balancer. */
+  async configure(changes: Partial<Settings>): Promise<void> {
+    this.#settings = { ...this.#settings, ...changes }
+    const settings = { ...this.#settings.log, accessLog: accessLogTarget(this.#settings) }
+    const hasSink = [...Object.values(settings.ship), settings.accessLog].some(
+      sink => sink !== undefined,
+    )
     if (this.#shipper === undefined && hasSink) {
       const { config, clock, random, log } = this.#host
-      const { Shipper } = await import('../../shipping/index.ts')
+      const Shipper = await loadShipper()
       const ownLog = Object.assign(componentLog(log, 'shipping'), { onOwnLine: log.onOwnLine })
       this.#shipper = new Shipper(config.state_dir, { clock, random, log: ownLog })
       if (this.#logs !== undefined) await this.#shipper.start(this.#logs)
@@ -62,6 +80,8 @@ export class Shipping {
       prepareToLeave: () => void (this.#stopBeganMs = clock.nowMs()),
       stop: how => void (this.#forcedStop = how === 'stop' ? agent.forcedStop : undefined),
     })
+    // The balancer can have started with saved settings, and not with those in the files.
+    await this.configure({ accessLog: balancing?.settings().access_log })
     this.#logs = {
       node: node.node,
       journal,
@@ -78,6 +98,13 @@ export class Shipping {
     const msMax = lastLinesMs(elapsedMs, config.stop_timeout, isMainOfContainer())
     await this.#shipper?.stop({ msMax, hurry })
   }
+}
+
+function accessLogTarget({ log, accessLog }: Settings): ShippingSettings['accessLog'] {
+  if (typeof accessLog !== 'string') return undefined
+  return accessLog === 'syslog'
+    ? { facility: facilityNumber(log.syslog_facility) }
+    : { path: accessLog }
 }
 
 /** Returns the time for the last lines. The last twentieth of the whole stop is kept for the end of the process. */

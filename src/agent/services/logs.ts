@@ -1,9 +1,15 @@
-import { type LogLineReport, type LogPage, NotFoundError, type RequestOf } from '../../api/index.ts'
+import {
+  columnsOf,
+  type HistoryRecord,
+  type LogLineReport,
+  type LogPage,
+  NotFoundError,
+  type RequestOf,
+} from '../../api/index.ts'
 import { type Clock, sleep } from '../../base/index.ts'
 import type { AccessRecord, Balancer } from '../../haproxy/index.ts'
-import type { HostLogs } from '../../shipping/index.ts'
 import { replicaNumber, type Supervisor } from '../../supervisor/index.ts'
-import { ACCESS_LOG } from '../../logs/index.ts'
+import { ACCESS_LOG, type HostLogs, serviceOf } from '../../logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor
@@ -39,7 +45,7 @@ export async function logsOf(
 }
 
 /** Reads the next lines of a service with its replicas, or of all services. It never waits. */
-export function readLogPage(
+function readLogPage(
   { supervisor, balancer }: LogSources,
   { service, grep, after, since, last }: RequestOf<'GET /v1/logs'>,
 ): LogPage {
@@ -77,7 +83,7 @@ export function readLogPage(
   return { lines: reports, next: formatPositions(next), more }
 }
 
-/** Tells `shipping` what the lines of this host mean. They have the same texts as in `muster logs`. */
+/** Tells the shipper what the lines of this host mean. They have the same texts as in `muster logs`. */
 export function hostLogsOf({ supervisor, balancer }: LogSources): Omit<HostLogs, 'node' | 'journal'> {
   return {
     serviceOf(instance) {
@@ -87,7 +93,9 @@ export function hostLogsOf({ supervisor, balancer }: LogSources): Omit<HostLogs,
       )
       return template?.name ?? instance
     },
-    readRequest(text) {
+    contentOf(log, text) {
+      if (serviceOf(log) === 'haproxy') return { text: balancer?.addMemberNames(text) ?? text }
+      if (log !== ACCESS_LOG) return { text }
       const record = balancer?.readAccessLine(text)
       if (record === undefined) return isShownInAccessLog(text) ? { text } : undefined
       const { line, request } = accessReportOf(record)
@@ -97,7 +105,14 @@ export function hostLogsOf({ supervisor, balancer }: LogSources): Omit<HostLogs,
         request: request && { ...request, address: record.address },
       }
     },
-    addMemberNames: text => balancer?.addMemberNames(text) ?? text,
+    sentenceOf(event) {
+      const { who, what, why } = columnsOf({
+        ...event,
+        at: new Date(event.at).toISOString(),
+      } as HistoryRecord)
+      const parts = [event.kind === 'command' ? `${what} by ${who}` : what, why]
+      return parts.filter(Boolean).join(what.endsWith('.') ? ' ' : ': ')
+    },
   }
 }
 

@@ -1,5 +1,5 @@
 import { type Clock, Scope } from '../../base/index.ts'
-import { copyLog, MemoryLog, syslogSink } from '../../logs/index.ts'
+import { type Attempt, copyLog, MemoryLog, syslogSink } from '../../logs/index.ts'
 import { messageText } from './log.ts'
 
 /**
@@ -25,8 +25,8 @@ export class Syslog {
   constructor(facility: number, { clock }: { readonly clock: Clock }) {
     this.#clock = clock
     const sink = syslogSink({ facility, tag: TAG, pid: process.pid })
-    const onFailure = (reason: string) => this.#reportFailure(reason)
-    const copy = { source: this.#waiting, sink: () => sink, after: '', onFailure }
+    const onAttempt = (attempt: Attempt) => 'problem' in attempt && this.#reportFailure(attempt.problem)
+    const copy = { source: this.#waiting, sink, after: '', onAttempt }
     this.#scope.run(stop => copyLog(copy, clock, stop))
   }
 

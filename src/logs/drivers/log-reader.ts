@@ -38,7 +38,7 @@ export class LogReader implements Disposable {
     }
   }
 
-  /** Changes when the log is emptied or made again. Empty if the log has no times yet. */
+  /** The generation changes when the log is emptied or made again. It is empty if the log has no times yet. */
   get generation(): string {
     return this.#times.generation
   }
@@ -55,7 +55,7 @@ export class LogReader implements Disposable {
     return begin < end && this.#read(begin, 1)[0] === 0 ? this.#skipDeleted(begin, end) : begin
   }
 
-  /** More than `end` if the file has output without a time, such as half a line. */
+  /** The size of the file. It is more than `end` if the file has output without a time, such as half a line. */
   get fileBytes(): number {
     return fstatSync(this.#fd).size
   }

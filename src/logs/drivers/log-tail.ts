@@ -19,7 +19,7 @@ import { LogTimes } from './log-times.ts'
 
 /** After reading this many bytes, which takes 0.1 ms, the agent can do other work. */
 const READ_BYTES_MAX = 256 * 1024
-/** The same for lines, each of which goes into the agent's log. */
+/** After reporting this many lines to the agent's log, the agent can do other work. */
 const READ_LINES_MAX = 2_000
 /** At the end of a service, the agent reports this much at once. Then it skips to the last lines. */
 const FINISH = { linesMax: 100_000, bytesMax: 16 * 2 ** 20 }
@@ -33,7 +33,7 @@ const RESERVE_STEP_BYTES_MAX = 512 * 1024
 const FILE_BYTES_MAX = 8 * 2 ** 40
 const COMPARED_BYTES = 64
 const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
-/** All logs are read with it, one after the other. */
+/** All logs are read with this one buffer, one after the other. */
 const BUFFER = Buffer.alloc(64 * 1024)
 const TOO_FAST =
   'a service has written too fast; the agent does not copy all lines, but muster logs has them'
@@ -80,7 +80,7 @@ export class LogTail {
   readonly #fd: number
   readonly #times: LogTimes
   #readOffset: number
-  /** How far lines had been reported when the file's disk usage was last checked. */
+  /** The offset up to which lines had been reported when the file's disk usage was last checked. */
   #offsetAtLastCheck = 0
   #lineCount = 0
   #canPunch = true

@@ -15,18 +15,18 @@ export interface LogQuery {
   readonly isShown?: ((text: string) => boolean) | undefined
   /** Continues after a page. Logs that it does not know are read from their beginning. */
   readonly after?: LogPositions | undefined
-  /** Without `after`: only lines since this time. */
+  /** Chooses the lines since this time, unless `after` is given. */
   readonly sinceMs?: number | undefined
-  /** Without `after`: only so many of the newest lines. */
+  /** Chooses so many of the newest lines, unless `after` is given. */
   readonly last?: number | undefined
 }
 
 /** For each log, the position after the last line that was read. */
 export type LogPositions = ReadonlyMap<string, number>
 
-/** About 256 KiB of lines at most. */
+/** A page has at most about 256 KiB of lines. */
 export interface LogPage {
-  /** In the order of their times. */
+  /** The lines, in the order of their times. */
   readonly lines: readonly ServiceLine[]
   readonly next: LogPositions
   /** True if there are more lines now. */
@@ -35,7 +35,7 @@ export interface LogPage {
 
 interface ServiceLine extends StoredLine {
   readonly service: string
-  /** For example `web.2`, the log of a second instance. */
+  /** The name of the log, for example `web.2` for the log of a second instance. */
   readonly log: string
 }
 

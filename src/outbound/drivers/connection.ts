@@ -2,6 +2,7 @@
 import { isIP } from 'node:net'
 import { hasCode, messageOf, parseHostPort, quoteLine, readRegularFile } from '../../base/index.ts'
 import type { Secret } from './local-port.ts'
+import type { TlsFiles } from '../schema.ts'
 
 const FILE_BYTES_MAX = 2 ** 20
 
@@ -33,13 +34,6 @@ export interface Connection {
   readonly headers: Readonly<Record<string, string>>
   /** Set it if requests carry a token or a password. */
   readonly secret?: Secret | undefined
-}
-
-interface TlsFiles {
-  readonly ca_file?: string | undefined
-  readonly cert_file?: string | undefined
-  readonly key_file?: string | undefined
-  readonly server_name?: string | undefined
 }
 
 /**

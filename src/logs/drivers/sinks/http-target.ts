@@ -24,7 +24,7 @@ const SHORT_TEXT_LENGTH = 1_024
 const RETRY_AFTER_MS_MAX = 300_000
 /** The loop that calls a sink has a shorter deadline. */
 const ANSWER_MS_MAX = 60_000
-/** This is 2 KiB for each record of a batch. */
+/** An answer may have 2 KiB for each record of a batch. */
 const ANSWER_BYTES_MAX = 4 * 2 ** 20
 /** Packages run their log servers as these users. */
 const SERVER_USERS = ['elasticsearch', 'opensearch', 'otelcol', 'otelcol-contrib', 'loki', 'alloy']

@@ -19,7 +19,7 @@ const PartialSuccess = z
     error_message: z.string().nullish(),
   })
   .nullish()
-/** It is strict, because another server's `{"status":"ok"}` is no confirmation. */
+/** The schema is strict, because another server's `{"status":"ok"}` is no confirmation. */
 const Answer = z
   .strictObject({ partialSuccess: PartialSuccess, partial_success: PartialSuccess })
   .optional()

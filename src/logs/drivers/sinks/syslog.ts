@@ -8,7 +8,7 @@ interface SyslogOptions {
   readonly facility: number
   /** The name of the program in each message. */
   readonly tag: string
-  /** Shown after the tag. */
+  /** The pid is shown after the tag. */
   readonly pid?: number
 }
 

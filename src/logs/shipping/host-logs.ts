@@ -1,5 +1,6 @@
-import type { Journal } from '../journal/index.ts'
-import type { LogLine, LogRecord } from '../logs/index.ts'
+import type { Journal, JournalRecord } from '../../journal/index.ts'
+import type { LogRecord } from '../record.ts'
+import type { LogLine } from '../sink.ts'
 
 /** A line of the agent's own log. */
 export type OwnLine = Required<LogLine>
@@ -18,8 +19,8 @@ export interface HostLogs {
   readonly journal: Pick<Journal, 'read' | 'firstIndex' | 'lastIndex' | 'bytesAfter'>
   /** Returns `web` for the replica `web-2`. */
   readonly serviceOf: (instance: string) => string
-  /** Reads a line of the access log. @returns undefined for a line that is in HAProxy's own log, too */
-  readonly readRequest: (text: string) => Content | undefined
-  /** Adds the names of members to a line of HAProxy's own log. */
-  readonly addMemberNames: (text: string) => string
+  /** Interprets a stored line, as `muster logs` does. @returns undefined for a line that is not shipped */
+  readonly contentOf: (log: string, text: string) => Content | undefined
+  /** Returns the sentence for a record of the history. */
+  readonly sentenceOf: (event: JournalRecord) => string
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { VirtualClock } from '../../lab/simulator/index.ts'
-import { silentLog } from '../base/index.ts'
+import { VirtualClock } from '../../../lab/simulator/index.ts'
+import { silentLog } from '../../base/index.ts'
 import { SinkHealth } from './sink-health.ts'
 
 test('a sink that refuses the warnings about itself causes no flood of warnings', () => {

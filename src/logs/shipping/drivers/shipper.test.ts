@@ -4,6 +4,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   truncateSync,
@@ -13,13 +14,16 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { until } from '../../../lab/harness/wait.ts'
-import { silentLog, systemClock, systemRandom } from '../../base/index.ts'
-import { openJournal } from '../../journal/index.ts'
-import { deleteOldLogs, LogReader, LogTail, readLogs } from '../../logs/index.ts'
-import { ship } from '../../logs/schema.ts'
+import { until } from '../../../../lab/harness/wait.ts'
+import { silentLog, systemClock, systemRandom } from '../../../base/index.ts'
+import { openJournal } from '../../../journal/index.ts'
+import { LogReader } from '../../drivers/log-reader.ts'
+import { LogTail } from '../../drivers/log-tail.ts'
+import { deleteOldLogs, readLogs } from '../../drivers/logs.ts'
+import { ship } from '../../schema.ts'
 import type { HostLogs } from '../host-logs.ts'
 import { parsePositions } from '../positions.ts'
+import type { ShippingSettings } from '../sinks.ts'
 import { AllLogs } from './all-logs.ts'
 import { LogFiles } from './log-files.ts'
 import { Shipper } from './shipper.ts'
@@ -44,8 +48,8 @@ async function openHost() {
     node: 'n1',
     journal,
     serviceOf: instance => instance,
-    readRequest: text => ({ text }),
-    addMemberNames: text => text,
+    contentOf: (_log, text) => ({ text }),
+    sentenceOf: ({ kind }) => kind,
   }
   const tails = new Map<string, LogTail>()
   let shipper: Shipper | undefined
@@ -77,11 +81,11 @@ async function openHost() {
     source: (wallMs = Date.now) =>
       new AllLogs(new LogFiles(directory), logs, { ...deps, clock: { ...systemClock, wallMs } }),
     /** Starts the next agent. Its sink gets nothing before `shipAll`. */
-    async startAgent(ship_max_bytes = 2 ** 28) {
+    async startAgent(ship_max_bytes = 2 ** 28, sinks: Partial<ShippingSettings> = {}) {
       closeTails()
       await shipper?.stop()
       shipper = new Shipper(directory, deps)
-      await shipper.configure({ ship: ship.parse({ file: sinkPath }), ship_max_bytes })
+      await shipper.configure({ ship: ship.parse({ file: sinkPath }), ship_max_bytes, ...sinks })
       return shipper
     },
     async shipAll() {
@@ -241,7 +245,7 @@ test('the history is shipped once, and gets other ids when its directory was del
   host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
   await host.journal.flush()
   const page = await host.source().read('')
-  expect(page.lines).toMatchObject([{ dataset: 'history', text: 'apply by ann', offset: 1 }])
+  expect(page.lines).toMatchObject([{ dataset: 'history', text: 'command', offset: 1 }])
   expect((await host.source().read(page.next)).lines).toEqual([])
   rmSync(join(host.directory, 'journal/generation'))
   const { lines } = await host.source().read(page.next)
@@ -281,4 +285,36 @@ test('a sink that lacks only the history is behind, until it has confirmed the l
     expect(source.backlog(confirmed).behindMs).toBeGreaterThan(60_000)
     expect(source.backlog(parsePositions(page.next)).behindBytes > 0).toBe(page.more)
   }
+})
+
+test('the copy of the access log has each new request once, although logrotate moves the file and the agent restarts', async () => {
+  const host = await openHost()
+  const path = join(host.directory, 'site.log')
+  const sinks = { ship: ship.parse({}), accessLog: { path } }
+  host.write('access', 'before the setting\n')
+  const { keptLines } = await host.startAgent(undefined, sinks)
+  host.write('access', 'request 1\n')
+  host.write('web', 'no request\n')
+  host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
+  await host.journal.flush()
+  await host.shipAll()
+  expect(keptLines(host.pathOf('web'), '')).toBeUndefined()
+  expect(existsSync(join(host.directory, 'shipping/muster.agent.log'))).toBe(false)
+
+  renameSync(path, `${path}.1`)
+  writeFileSync(path, '2026-12-26T10:00:00.123Z half a li')
+  host.write('access', 'request 2\n')
+  await host.startAgent(undefined, sinks)
+  await host.shipAll()
+  expect(readFileSync(`${path}.1`, 'utf8')).toMatch(/^[\d-]{10}T[\d:.]{12}Z request 1\n$/)
+  expect(readFileSync(path, 'utf8')).toMatch(/^[\d-]{10}T[\d:.]{12}Z request 2\n$/)
+})
+
+test('no line is repeated because the position cannot be saved', async () => {
+  const host = await openHost()
+  mkdirSync(join(host.directory, 'shipping/file.position.new'), { recursive: true })
+  await host.startAgent()
+  host.write('web', 'once\n')
+  await host.shipAll()
+  expect(host.texts()).toEqual(['once'])
 })

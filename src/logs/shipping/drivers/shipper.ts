@@ -1,32 +1,24 @@
 import { rm } from 'node:fs/promises'
-import { type Deps, JobQueue, messageOf } from '../../base/index.ts'
-import { type CreateSink, type KeptLines, SINKS, type SinkStatus } from '../../logs/index.ts'
-import type { ShipSettings } from '../../logs/schema.ts'
+import { type Deps, JobQueue, messageOf } from '../../../base/index.ts'
+import type { KeptLines } from '../../drivers/log-tail.ts'
+import type { SinkStatus } from '../../record.ts'
 import type { HostLogs, OwnLog } from '../host-logs.ts'
-import { offsetIn } from '../positions.ts'
+import { AGENT_LOG, offsetIn } from '../positions.ts'
+import { type ShippingSettings, SINK_NAMES, type SinkSpec, sinksOf, takesLog } from '../sinks.ts'
 import { LogFiles, OwnLogFile } from './log-files.ts'
 import { type LastLines, positionPath, SinkCopy } from './sink-copy.ts'
-
-type SinkName = keyof typeof SINKS
-
-interface Settings {
-  readonly ship: ShipSettings
-  readonly ship_max_bytes: number
-}
 
 const NO_OWN_LOG = "cannot store the agent's own log, so it is not shipped. The other logs are shipped"
 const LINES_LEFT =
   'some lines are not shipped. They stay in state_dir, and the next agent that finds them there sends them'
 
-/** Ships all logs of this host. Each sink has a loop of its own, so a slow one does not delay the others. */
+/** Ships the logs of this host. Each sink has a loop of its own, so a slow one does not delay the others. */
 export class Shipper {
   readonly #files: LogFiles
   readonly #deps: Deps & { readonly log: OwnLog }
-  readonly #copies = new Map<SinkName, SinkCopy>()
-  /** The settings of the sinks that run, as JSON. */
-  readonly #started = new Map<SinkName, string>()
+  readonly #copies = new Map<string, SinkCopy>()
   readonly #changes = new JobQueue()
-  #settings: Settings | undefined
+  #settings: ShippingSettings | undefined
   #host: HostLogs | undefined
   #ownLog: OwnLogFile | undefined
   #isEnded = false
@@ -38,11 +30,10 @@ export class Shipper {
 
   /** Tells the logs which lines a sink still lacks. It works from `configure` on, also before `start`. */
   readonly keptLines: KeptLines = (path, generation) => {
-    if (this.#settings === undefined || this.#copies.size === 0) return undefined
     const log = this.#files.nameOf(path)
-    const offsets = [...this.#copies.values()].map(copy =>
-      offsetIn(generation, copy.positions.get(log)),
-    )
+    const copies = [...this.#copies.values()].filter(copy => copy.takes(log))
+    if (this.#settings === undefined || copies.length === 0) return undefined
+    const offsets = copies.map(copy => offsetIn(generation, copy.positions.get(log)))
     return {
       from: Math.min(...offsets),
       shippedEnd: Math.max(...offsets),
@@ -51,7 +42,7 @@ export class Shipper {
   }
 
   /** Adds, changes and removes sinks. */
-  configure(settings: Settings): Promise<void> {
+  configure(settings: ShippingSettings): Promise<void> {
     this.#settings = settings
     return this.#changes.run(() => this.#update())
   }
@@ -82,36 +73,30 @@ export class Shipper {
   }
 
   async #update(): Promise<void> {
-    const ship = this.#settings?.ship
-    if (ship === undefined || this.#isEnded) return
-    const names = Object.keys(SINKS) as SinkName[]
-    if (names.some(name => ship[name] !== undefined)) this.#openOwnLog()
-    for (const name of names) {
-      const settings = ship[name]
-      if (settings === undefined) await this.#remove(name)
-      else await this.#apply(name, settings)
+    if (this.#settings === undefined || this.#isEnded) return
+    const sinks = sinksOf(this.#settings)
+    const needsOwnLog = sinks.some(sink => takesLog(sink, AGENT_LOG))
+    if (needsOwnLog) this.#openOwnLog()
+    for (const name of SINK_NAMES) {
+      const sink = sinks.find(sink => sink.name === name)
+      await (sink === undefined ? this.#remove(name) : this.#apply(sink))
     }
-    if (this.#copies.size === 0) this.#closeOwnLog()
+    if (!needsOwnLog) this.#closeOwnLog()
   }
 
-  async #apply(name: SinkName, settings: object): Promise<void> {
-    let copy = this.#copies.get(name)
+  async #apply(sink: SinkSpec): Promise<void> {
+    let copy = this.#copies.get(sink.name)
     if (copy === undefined) {
-      this.#copies.set(name, (copy = new SinkCopy(name, this.#files, this.#deps)))
+      this.#copies.set(sink.name, (copy = new SinkCopy(sink, this.#files, this.#deps)))
       await copy.load()
     }
-    const json = JSON.stringify(settings)
-    if (this.#host === undefined || this.#started.get(name) === json) return
-    const create = (await SINKS[name]?.()) as CreateSink<object>
-    await copy.stop()
-    copy.start(create(settings, this.#deps), this.#host)
-    this.#started.set(name, json)
+    if (this.#host !== undefined) await copy.start(sink, this.#host)
   }
 
-  async #remove(name: SinkName): Promise<void> {
+  async #remove(name: string): Promise<void> {
     await this.#copies.get(name)?.stop()
     this.#copies.delete(name)
-    this.#started.delete(name)
+    if (this.#host === undefined) return // the settings can still change during the agent's start
     await rm(positionPath(this.#files, name), { force: true }).catch(() => undefined)
   }
 

@@ -4,7 +4,7 @@ export interface Position {
   readonly offset: number
 }
 
-/** By the name of the log. A log that is missing here is read from offset 0. */
+/** Maps the name of each log to its position. A log that is missing here is read from offset 0. */
 export type Positions = ReadonlyMap<string, Position>
 
 /** The names of the two logs that belong to no service. No service has a dot in its name. */

@@ -1,5 +1,6 @@
-import type { Deps } from '../base/index.ts'
-import type { Attempt, SinkStatus } from '../logs/index.ts'
+import type { Deps } from '../../base/index.ts'
+import type { Attempt } from '../copy-log.ts'
+import type { SinkStatus } from '../record.ts'
 
 /** These warnings are shipped, too. Without a pause, a sink that refuses each of them would cause the next. */
 const WARNING_PAUSE_MS = { failure: 60_000, rejection: 3_600_000 }

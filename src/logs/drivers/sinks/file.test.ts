@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { logRecord } from '../../../../test/support/log-record.ts'
-import { jsonFileSink } from './json-file.ts'
+import { jsonFileSink } from './file.ts'
 
 const { signal } = new AbortController()
 

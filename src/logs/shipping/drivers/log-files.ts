@@ -1,7 +1,9 @@
 import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { type Deps, hasCode, type Random } from '../../base/index.ts'
-import { type KeptLines, logNames, LogReader, LogTail } from '../../logs/index.ts'
+import { type Deps, hasCode, type Random } from '../../../base/index.ts'
+import { LogReader } from '../../drivers/log-reader.ts'
+import { type KeptLines, LogTail } from '../../drivers/log-tail.ts'
+import { logNames } from '../../drivers/logs.ts'
 import type { OwnLog } from '../host-logs.ts'
 import { AGENT_LOG } from '../positions.ts'
 import { formatOwnLine } from '../records.ts'
@@ -10,7 +12,7 @@ const OWN_LOG_BYTES_MAX = 4 * 2 ** 20
 
 /** Finds the logs in the state directory. */
 export class LogFiles {
-  /** Has the positions and the agent's own log. */
+  /** The directory with the positions and the agent's own log. */
   readonly directory: string
   readonly #stateDir: string
 

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs'
-import { rename, rm, truncate, writeFile } from 'node:fs/promises'
-import { hasCode, readRegularFile } from '../../base/index.ts'
+import { rename, truncate, writeFile } from 'node:fs/promises'
+import { hasCode, readRegularFile } from '../../../base/index.ts'
 
 const POSITION_BYTES_MAX = 2 ** 20
 
@@ -10,13 +10,11 @@ export function readPosition(path: string): Promise<string | undefined> {
 }
 
 /**
- * Stores how much of a log was copied, so that the next agent continues there. Does not
- * sync the disk, so a power failure can repeat lines.
- * @param position undefined deletes the file
+ * Stores how much of each log was shipped, so that the next agent continues there. It is no `StateFile`, because it
+ * is written after each page, and also on a full disk. It does not sync the disk, so a power failure can repeat lines.
  * @throws the system's error
  */
-export async function savePosition(path: string, position: string | undefined): Promise<void> {
-  if (position === undefined) return await rm(path, { force: true })
+export async function savePosition(path: string, position: string): Promise<void> {
   try {
     await writeFile(`${path}.new`, position, { mode: 0o600 })
     await rename(`${path}.new`, path)

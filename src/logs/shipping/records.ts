@@ -1,12 +1,12 @@
 /** Makes records of stored lines and of the journal. */
-import { columnsOf, type HistoryRecord } from '../api/index.ts'
-import type { JournalRecord } from '../journal/index.ts'
-import { ACCESS_LOG, type LogRecord, serviceOf } from '../logs/index.ts'
+import type { JournalRecord } from '../../journal/index.ts'
+import { ACCESS_LOG, serviceOf } from '../drivers/logs.ts'
+import type { LogRecord } from '../record.ts'
 import type { Content, HostLogs, OwnLine } from './host-logs.ts'
 import { AGENT_LOG, HISTORY } from './positions.ts'
 
 const WARNING = 4
-/** With three bytes for each, a line still fits into `LINE_BYTES_MAX`. */
+/** With three bytes for each character, a line still fits into `LINE_BYTES_MAX`. */
 const OWN_CHARACTERS_MAX = 5_000
 
 /** Makes the records of one generation of one log. */
@@ -49,16 +49,13 @@ export class Records {
 
   ofEvent(event: JournalRecord): LogRecord {
     const shown = { ...event, at: new Date(event.at).toISOString() }
-    const { who, what, why } = columnsOf(shown as HistoryRecord)
     return {
       ...this.#origin,
       id: `${this.#idPrefix}${event.index}`,
       host: this.#host.node,
       offset: event.index,
       atMs: event.at,
-      text: [event.kind === 'command' ? `${what} by ${who}` : what, why]
-        .filter(Boolean)
-        .join(what.endsWith('.') ? ' ' : ': '),
+      text: this.#host.sentenceOf(event),
       event: { kind: event.kind, json: JSON.stringify(shown) },
     }
   }
@@ -83,9 +80,7 @@ export class Records {
   }
 
   #contentOf(text: string): Content | undefined {
-    if (this.#log === ACCESS_LOG) return this.#host.readRequest(text)
-    if (this.#log === AGENT_LOG) return parseOwnLine(text)
-    return { text: this.#origin.service === 'haproxy' ? this.#host.addMemberNames(text) : text }
+    return this.#log === AGENT_LOG ? parseOwnLine(text) : this.#host.contentOf(this.#log, text)
   }
 }
 

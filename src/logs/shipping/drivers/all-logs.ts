@@ -1,5 +1,7 @@
-import { type Deps, messageOf, sumOf } from '../../base/index.ts'
-import type { LogReader, LogRecord, LogSource, SinkStatus, SourcePage } from '../../logs/index.ts'
+import { type Deps, messageOf, sumOf } from '../../../base/index.ts'
+import type { LogReader } from '../../drivers/log-reader.ts'
+import type { LogRecord, SinkStatus } from '../../record.ts'
+import type { LogSource, SourcePage } from '../../sink.ts'
 import type { HostLogs } from '../host-logs.ts'
 import { type PagePart, readPart } from '../log-page.ts'
 import {
@@ -11,6 +13,7 @@ import {
   type Positions,
 } from '../positions.ts'
 import { Records } from '../records.ts'
+import { type SinkSpec, takesLog } from '../sinks.ts'
 import type { LogFiles } from './log-files.ts'
 
 const PAGE_BYTES = 256 * 1024
@@ -19,18 +22,19 @@ const PART_BYTES_MIN = 8 * 1024
 const HISTORY_RETRY_MS = 5_000
 const CANNOT_READ = 'cannot read a log, so it is not shipped; trying again. The other logs are shipped'
 
-/** All logs of this host as one source, for one sink. Logs that have a backlog get equal parts of each page. */
+/** Joins the logs that pass the filter of one sink into one source. Logs that have a backlog get equal parts of each page. */
 export class AllLogs implements LogSource<LogRecord> {
-  /** Set when the services have ended. */
+  /** True when the services have ended. */
   isComplete = false
   readonly #files: LogFiles
   readonly #host: HostLogs
   readonly #deps: Deps
+  readonly #filter: Pick<SinkSpec, 'onlyLog'>
   /** The positions after the last page, which the sink may not have yet. */
   #read: Positions | undefined
   #reportedLostBytes = 0
   #gapsWithoutSize = 0
-  /** The logs that had more lines than their part of the last page. */
+  /** The number of logs that had more lines than their part of the last page. */
   #busyCount = 1
   #turn = 0
   #historyTried = { lastIndex: -1, atMs: 0 }
@@ -38,21 +42,24 @@ export class AllLogs implements LogSource<LogRecord> {
   #history: PagePart | undefined
   readonly #unreadable = new Set<string>()
 
-  constructor(files: LogFiles, host: HostLogs, deps: Deps) {
+  constructor(files: LogFiles, host: HostLogs, deps: Deps, filter: Pick<SinkSpec, 'onlyLog'> = {}) {
+    this.#filter = filter
     this.#files = files
     this.#host = host
     this.#deps = deps
   }
 
-  async read(after = ''): Promise<SourcePage<LogRecord>> {
+  async read(after: string): Promise<SourcePage<LogRecord>> {
     const before = parsePositions(after)
-    const history = await this.#readHistory(before.get(HISTORY))
-    const names = this.#files.names()
+    const history = takesLog(this.#filter, HISTORY)
+      ? await this.#readHistory(before.get(HISTORY))
+      : undefined
+    const names = this.#names()
     const positions = new Map([...before].filter(([log]) => log === HISTORY || names.includes(log)))
     const parts = new Map(history === undefined ? [] : [[HISTORY, history]])
     const shareBytes = PAGE_BYTES / this.#busyCount
     const wallMs = this.isComplete ? undefined : this.#deps.clock.wallMs()
-    const first = this.#turn++ % names.length // if the page gets full, another log is the first next time
+    const first = this.#turn++ % Math.max(1, names.length) // if the page gets full, another log is the first next time
     let bytes = 0
     for (const log of [...names.slice(first), ...names.slice(0, first)]) {
       // A quiet log gets a small part also in a full page, so it never waits for a busy one.
@@ -78,7 +85,7 @@ export class AllLogs implements LogSource<LogRecord> {
 
   /** Names a log that cannot be read, so that its lines are not shipped. */
   get unreadableLog(): string | undefined {
-    const names = this.#unreadable.size === 0 ? [] : this.#files.names()
+    const names = this.#unreadable.size === 0 ? [] : this.#names()
     return names.find(log => this.#unreadable.has(log))
   }
 
@@ -87,7 +94,7 @@ export class AllLogs implements LogSource<LogRecord> {
     confirmed: Positions,
   ): Pick<SinkStatus, 'behindBytes' | 'behindMs' | 'lostBytes' | 'gapsWithoutSize'> {
     const wallMs = this.#deps.clock.wallMs()
-    const logs = this.#files.names().flatMap(
+    const logs = this.#names().flatMap(
       log =>
         this.#use(log, reader => {
           const { generation, begin, end } = reader
@@ -106,6 +113,10 @@ export class AllLogs implements LogSource<LogRecord> {
       lostBytes: this.#reportedLostBytes + sumOf(logs, 'lostBytes'),
       ...(this.#gapsWithoutSize > 0 && { gapsWithoutSize: this.#gapsWithoutSize }),
     }
+  }
+
+  #names(): string[] {
+    return this.#files.names().filter(log => takesLog(this.#filter, log))
   }
 
   /** The bytes are an estimate, because the journal knows only the sizes of whole segments. */

@@ -1,4 +1,5 @@
-import { LINE_BYTES_MAX, type StoredLine } from '../logs/index.ts'
+import type { StoredLine } from '../drivers/log-reader.ts'
+import { LINE_BYTES_MAX } from '../line-splitter.ts'
 
 /**
  * The part of an error that the last line belongs to.
@@ -38,7 +39,7 @@ const LOG_RECORD =
   /^(\W?\d+[-/:.]\d+[-/:.]\d|\{"|\w+=|[A-Z], \[|\W?(\w{3} ){1,2} ?\d+ \d\d:|\W?(trace|debug|info|notice|warn|warning|error|critical|fatal)\b)/i
 const NODE_SOURCE = /^(node:|file:|\/)\S{1,300}:\d+$/
 const NODE_VERSION = /^Node\.js v\d/
-/** Java, Node, .NET, Ruby and PHP. */
+/** A frame of a stack trace in Java, Node, .NET, Ruby and PHP. */
 const FRAME = /^\s+at \S|^\tfrom \S+:\d|^Stack trace:$/
 const JAVA_CAUSE = /^Caused by: /
 /** Node prints the fields of an error in braces, and PHP numbers its frames. */
@@ -93,7 +94,7 @@ export class LineGroup {
     return true
   }
 
-  /** Negative while a line that is written at `wallMs` can join. A clock that was set back ends the group. */
+  /** Returns a negative time while a line that is written at `wallMs` can join. A clock that was set back ends the group. */
   msSinceComplete(wallMs: number): number {
     const isInTrace = this.#last !== this.first || this.#part === 'python' || this.#part === 'go'
     const pauseMsMax = isInTrace ? PAUSE_MS_MAX.inTrace : PAUSE_MS_MAX.afterFirstLine

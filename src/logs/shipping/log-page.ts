@@ -1,4 +1,5 @@
-import type { LogReader, LogRecord } from '../logs/index.ts'
+import type { LogReader } from '../drivers/log-reader.ts'
+import type { LogRecord } from '../record.ts'
 import { offsetIn, type Position } from './positions.ts'
 import type { Records } from './records.ts'
 import { LineGroup } from './stack-traces.ts'
@@ -14,11 +15,11 @@ export interface PagePart {
 export interface PartQuery {
   readonly after: Position | undefined
   readonly bytesMax: number
-  /** Undefined: no more lines will come, so the last one does not wait for the rest of a stack trace. */
+  /** The present time. It is undefined if no more lines will come, so the last one does not wait for the rest of a stack trace. */
   readonly wallMs: number | undefined
 }
 
-/** Counted for each line, so that a page of very short lines has at most 4,000 records. */
+/** This overhead is counted for each line, so that a page of very short lines has at most 4,000 records. */
 const OVERHEAD_BYTES = 64
 /** The times of files are a few milliseconds behind the clock. */
 const FILE_TIME_MS = 20
