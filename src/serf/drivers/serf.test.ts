@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
+import { until } from '../../../lab/harness/wait.ts'
 import { seededRandom, silentLog, systemClock } from '../../base/index.ts'
 import type { Serf } from './serf.ts'
 import { startSerf } from './start-serf.ts'
@@ -68,4 +69,33 @@ test('a join that wants old user events also runs while other joins that ignore 
   second.hangUp()
   await again
   expect(order).toEqual(['wanted', 'second asked', 'again'])
+})
+
+test('two nodes have the same name only if both answer, and not if a node has moved to a new address', async () => {
+  const self = await started('self')
+  const join = async (name: string) => {
+    const node = await started(name)
+    await node.join([`127.0.0.1:${self.boundPort}`], { ignoreOldEvents: true })
+    return node
+  }
+  const portOf = (name: string) => self.members().find(member => member.name === name)?.port
+  const names = new Set<string>()
+  const readWarnings = () => {
+    for (const warning of self.warnings()) if (warning.code === 'name-claimed') names.add(warning.name)
+  }
+  const old = await join('moved')
+  await until(() => portOf('moved') !== undefined)
+  await old.stop() // it does not leave, as after a power cut
+  const moved = await join('moved')
+  await until(() => {
+    readWarnings()
+    return portOf('moved') === moved.boundPort
+  })
+  await join('twin')
+  await join('twin')
+  await until(() => {
+    readWarnings()
+    return names.has('twin')
+  })
+  expect([...names]).toEqual(['twin'])
 })

@@ -51,8 +51,6 @@ export class Serf implements Engine {
   readonly #deps: Deps
   readonly #core: SerfCore
   readonly #snapshotFile: SnapshotFile | undefined
-  /** The address that this node had before its start. Old gossip still has it. */
-  readonly #formerAddress: string | undefined
   readonly #retiredKeys: RetiredKeys | undefined
   readonly #keyRepair: KeyRepair
   readonly #events: Listeners<SerfEvent>
@@ -77,6 +75,8 @@ export class Serf implements Engine {
    * node that is not in the member list.
    */
   readonly #conflicts = new Map<string, { readonly rival: string; readonly lastSeenMs: number }>()
+  /** The names whose two addresses are being pinged. */
+  readonly #unconfirmedConflicts = new Set<string>()
 
   /** @param retiredKeys undefined without encryption, or if removed keys have no grace time */
   constructor(
@@ -90,7 +90,6 @@ export class Serf implements Engine {
     this.#deps = deps
     this.#core = core
     this.#snapshotFile = snapshotFile
-    this.#formerAddress = snapshotFile?.snapshot.nodes.get(config.name)
     this.#retiredKeys = retiredKeys
     const thisNode = {
       keyring: config.keyring,
@@ -117,12 +116,9 @@ export class Serf implements Engine {
         this.#perform(core.receive(body, this.#nowMs(), hasRetiredKey)),
       mergeState: (state, isJoin) => this.#perform(core.mergeState(state, isJoin, this.#nowMs())),
       changed: (change, member) => this.#perform(core.memberChanged(change, member, this.#nowMs())),
-      conflict: ({ name }, rival) => {
-        this.#conflicts.delete(name) // otherwise `set` would not move the name to the end
-        this.#conflicts.set(name, { rival: formatAddress(rival), lastSeenMs: this.#nowMs() })
-        const [oldest] = this.#conflicts.keys()
-        if (oldest !== undefined && this.#conflicts.size > CONFLICTS_MAX) this.#conflicts.delete(oldest)
-        this.#perform(core.conflict(name, rival, this.#nowMs()))
+      conflict: (member, rival) => {
+        void this.#confirmConflict(member.name, member, rival)
+        this.#perform(core.conflict(member.name, rival, this.#nowMs()))
       },
       retiredKeyUsed: (from, key) => this.#keyRepair.handleRetiredKey(from, key),
       pingDone: (member, rttMs, payload) => this.#perform(core.pingDone(member.name, rttMs, payload)),
@@ -197,13 +193,30 @@ export class Serf implements Engine {
     return warnings
   }
 
+  /**
+   * Records a conflict only if both addresses answer to the name. A host that has moved is also
+   * announced with two addresses for a while, but one of them is silent.
+   */
+  async #confirmConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
+    const [memberlist, unconfirmed] = [this.#memberlist, this.#unconfirmedConflicts]
+    if (memberlist === undefined || unconfirmed.has(name) || unconfirmed.size >= CONFLICTS_MAX) return
+    unconfirmed.add(name)
+    const addresses = name === this.#config.name ? [rival] : [rival, { ip, port }]
+    const results = await Promise.all(addresses.map(address => memberlist.ping(name, address)))
+    unconfirmed.delete(name)
+    if (results.some(result => result !== 'answered')) return
+    this.#conflicts.delete(name) // otherwise `set` would not move the name to the end
+    this.#conflicts.set(name, { rival: formatAddress(rival), lastSeenMs: this.#nowMs() })
+    const [oldest] = this.#conflicts.keys()
+    if (oldest !== undefined && this.#conflicts.size > CONFLICTS_MAX) this.#conflicts.delete(oldest)
+  }
+
   #nameConflicts(): SerfWarning[] {
     return [...this.#conflicts].flatMap(([name, { rival, lastSeenMs }]) => {
       const member = this.#core.member(name)
       if (member?.status !== 'alive' || this.#nowMs() - lastSeenMs >= CONFLICT_SHOWN_MS) return []
       const address = formatAddress(member)
       if (address === rival) return [] // the member has moved, so there is no second node
-      if (name === this.#config.name && rival === this.#formerAddress) return []
       return [{ code: 'name-claimed', name, address, rival } as const]
     })
   }
