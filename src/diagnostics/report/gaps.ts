@@ -6,7 +6,7 @@ import type { Gap } from './verdict.ts'
 
 interface GapsDeps {
   readonly clock: Clock
-  readonly journal: Pick<Journal, 'read'>
+  readonly journal: Pick<Journal, 'read' | 'lastIndex'>
   readonly heartbeat: Pick<Heartbeat, 'read' | 'beat'>
   readonly onGap: (gap: Gap) => void
 }
@@ -18,6 +18,7 @@ const PAUSE_MS_MAX = 8_000
 export class Gaps {
   readonly #deps: GapsDeps
   #last: Gap | undefined
+  /** The time of the last beat. It is undefined until `start` has read the beat of the previous agent. */
   #beatAtMs: number | undefined
 
   constructor(deps: GapsDeps) {
@@ -33,17 +34,19 @@ export class Gaps {
   /** Finds the gap since the previous agent. Call it just before the first headline. */
   async start(): Promise<void> {
     const { journal, heartbeat, clock } = this.#deps
-    const [headline] = (await journal.read({ kinds: ['harm'], limit: 1 })).records
+    const before = journal.lastIndex + 1 // later records are this agent's own
+    const [headline] = (await journal.read({ kinds: ['harm'], before, limit: 1 })).records
     const sinceMs = Math.max(await heartbeat.read(), headline?.at ?? 0)
     if (sinceMs > 0 && sinceMs < clock.wallMs()) this.#add(sinceMs)
-    this.beat()
+    this.#beatAtMs = clock.nowMs()
+    void heartbeat.beat(clock.wallMs())
   }
 
   /** Call this each second, and before each headline. */
   beat(): void {
     const { clock, heartbeat } = this.#deps
     const pauseMs = clock.nowMs() - (this.#beatAtMs ?? clock.nowMs())
-    if (this.#beatAtMs !== undefined && pauseMs < 900) return
+    if (pauseMs < 900) return
     if (pauseMs > PAUSE_MS_MAX) this.#add(Math.round(clock.wallMs() - pauseMs))
     this.#beatAtMs = clock.nowMs()
     void heartbeat.beat(clock.wallMs())
