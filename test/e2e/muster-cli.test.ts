@@ -68,6 +68,7 @@ test('muster prints data to standard output and messages to standard error, and 
     ['tags', '-delete', 'a', '-o', 'json'],
     ['rtt', 'n1', '-o', 'json'],
     ['force-leave', 'nobody', '-o', 'json'],
+    ['force-leave', 'n1', '-o', 'json'],
   ]
   const answers: unknown[] = []
   for (const words of documents) answers.push(JSON.parse((await muster(...words)).stdout)) // the later ones undo the earlier
@@ -78,7 +79,8 @@ test('muster prints data to standard output and messages to standard error, and 
   ])
   expect(answers.slice(3)).toMatchObject([
     { from: 'n1', to: 'n1' },
-    { node: 'nobody', pruned: false },
+    { node: 'nobody', was: 'unknown', pruned: false },
+    { node: 'n1', was: 'alive' },
   ])
 })
 

@@ -28,12 +28,24 @@ export const serfCommand: SerfCommand = async (args, console) => {
 }
 
 /**
- * Gives a failed member the status `left`, or removes it with `--prune`. A member that is
- * still alive comes back.
+ * Gives a failed member the status `left`, or removes it with `--prune`. The order is sent whatever
+ * the status is, because other agents may know more than this one.
  */
 async function runForceLeave(options: ForceLeaveOptions, node: string): Promise<void> {
   const pruned = options.prune === true
-  await withRpc(options, client => client.forceLeave(node, pruned))
+  const was = await withRpc(options, async client => {
+    const member = (await client.members()).find(({ name }) => name === node)
+    await client.forceLeave(node, pruned)
+    return member?.status ?? 'unknown'
+  })
+  report(options, outcomeOf(node, was, pruned), { node, was, pruned })
+}
+
+function outcomeOf(node: string, was: string, pruned: boolean): string {
   const result = pruned ? 'it is removed' : 'it now counts as left'
-  report(options, `If "${node}" was a failed member, ${result}`, { node, pruned })
+  if (was === 'unknown') return `This agent knows no member "${node}"; muster members lists the names`
+  if (was === 'failed') return `${node} had failed; ${result}`
+  if (was === 'leaving') return `${node} is already leaving${pruned ? `; ${result}` : ''}`
+  if (was === 'left') return `${node} had already left${pruned ? `; ${result}` : ''}`
+  return `${node} has not failed, so it stays while its agent answers. To end that agent, run muster leave there`
 }
