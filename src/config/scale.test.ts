@@ -32,10 +32,6 @@ test.for([
   [`{ web: { ${WEB}, scale: { min: 1, max: 2, max_per_hosts: 1 } } }`, 'max_per_host'],
   [`{ web: { ${WEB}, scale: { min: 1 } } }`, 'max'],
   [`{ web: { ${WEB}, scale: "3-12" } }`, 'takes a number, or a map with min and max'],
-  [
-    `{ web: { ${WEB}, scale: 2 }, web-7: { command: y } }`,
-    'services.web has an instance with this name',
-  ],
 ] as const)('the services %s are refused: %s', ([yaml, reason]) => {
   expect(() => servicesOf(yaml)).toThrow(reason)
 })

@@ -16,8 +16,8 @@ import {
 } from '../base/schema.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import { ship } from '../logs/schema.ts'
-import { hostPortOf, replicaNumber } from '../supervisor/index.ts'
-import { service, type ServiceSettings } from '../supervisor/schema.ts'
+import { hostPortOf } from '../supervisor/index.ts'
+import { service } from '../supervisor/schema.ts'
 import { cluster } from './cluster.ts'
 import { providers } from './providers.ts'
 
@@ -36,19 +36,11 @@ export function facilityNumber(facility: string): number {
 
 const LEVEL_RULE = 'takes trace, debug, info, warn or error'
 
-/** True if `other` is the name of another instance of the service `name`, such as `web-2`. */
-function isReplica(other: string, name: string, { replicas, scale }: ServiceSettings): boolean {
-  const number = replicaNumber(name, other) ?? 0
-  return number >= 2 && (scale !== undefined || number <= replicas)
-}
-
 const services = mapOf(service).transform((all, context) => {
   const problem = (path: string[], message: string) => context.issues.push(conflict(path, message))
   const nameByPort = new Map<number, string>()
   for (const [name, settings] of Object.entries(all)) {
     const port = settings.image === undefined ? settings.port : hostPortOf(settings)
-    const replicas = Object.keys(all).filter(other => isReplica(other, name, settings))
-    for (const other of replicas) problem([other], `services.${name} has an instance with this name`)
     if (name === 'haproxy') problem([name], 'this name is reserved for the HAProxy of "balancer"')
     if (name === 'access') problem([name], 'this name is reserved for the access log of "balancer"')
     if (port === undefined || port === 'auto') continue

@@ -10,7 +10,7 @@ export interface LogRecord extends LogLine {
   readonly dataset: 'service' | 'access' | 'history' | 'agent' | 'gap'
   /** The service as `muster.yaml` names it. `haproxy` for requests, and `muster` for the history and the agent's log. */
   readonly service: string
-  /** A replica or container, such as `web-2`. Undefined if it has the name of the service. */
+  /** The replica, such as `web.2`. Undefined if it has the name of the service. */
   readonly instance?: string | undefined
   /** Sorts the records of one log. Many of them share a time. */
   readonly offset: number

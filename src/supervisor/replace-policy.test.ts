@@ -6,7 +6,7 @@ test('the pause between two replacements doubles from 30 s to 30 min, and a long
   const seconds = Array.from({ length: 6_000 }, (_, second) => second)
   const taken = seconds.filter(second => backoff.take('web', second * 1_000))
   expect(taken).toEqual([0, 30, 90, 210, 450, 930, 1_890, 3_690, 5_490])
-  expect(backoff.take('web-2', 6_000_000)).toBe(true)
+  expect(backoff.take('web.2', 6_000_000)).toBe(true)
   const later = seconds.filter(second => backoff.take('web', (10_000 + second) * 1_000))
   expect(later).toEqual(taken)
 })

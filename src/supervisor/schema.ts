@@ -321,7 +321,7 @@ export const service = settings({
     .max(HOST_REPLICAS_MAX)
     .optional()
     .describe(
-      'The number of instances on this host. They are called `web`, `web-2`, `web-3` … Needs an image, or `port: auto`. Default 1.',
+      'The number of instances on this host. They are called `web`, `web.2`, `web.3` … Needs an image, or `port: auto`. Default 1.',
     ),
   scale: serviceScale
     .optional()

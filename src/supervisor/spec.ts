@@ -74,7 +74,7 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
   }
 }
 
-/** Returns the specifications of all instances of a service: `web`, `web-2`, `web-3` … With `scale`, only the template. */
+/** Returns the specifications of all instances of a service: `web`, `web.2`, `web.3` … With `scale`, only the template. */
 export function replicasOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
   const first = specOf(name, settings, ip)
   return Array.from({ length: settings.replicas }, (_, index) =>
@@ -82,12 +82,15 @@ export function replicasOf(name: string, settings: ServiceSettings, ip: string):
   )
 }
 
-/** Returns `web` for the number 1, and `web-2` for 2. */
+/**
+ * Returns `web` for the number 1, and `web.2` for 2. No service has a dot in its name, and no valid
+ * host name ends with a dot and a number. So a replica cannot be taken for either.
+ */
 export function replicaName(service: string, number: number): string {
-  return number === 1 ? service : `${service}-${number}`
+  return number === 1 ? service : `${service}.${number}`
 }
 
-/** Returns 1 for `web`, and 2 for `web-2`. Undefined if no replica of the service can have this name. */
+/** Returns 1 for `web`, and 2 for `web.2`. Undefined if no replica of the service can have this name. */
 export function replicaNumber(service: string, name: string): number | undefined {
   const number = name === service ? 1 : Number(name.slice(service.length + 1))
   const isValid = Number.isInteger(number) && number >= 1 && number <= HOST_REPLICAS_MAX
@@ -141,8 +144,10 @@ export function makeServiceSpec(
   }
 }
 
-/** The end of the name under which a service's command `release` runs. No service has a dot in its name. */
+/** The end of the name under which a service's command `release` runs. */
 export const RELEASE_SUFFIX = '.release'
+/** Ends the key of a second instance, which runs beside the first during a replacement. Only files have this name. */
+export const SECOND_SUFFIX = '.b'
 
 /** Returns what runs a service's command `release`. It has no port, and no label that could bring it requests. */
 export function releaseSpecOf(spec: ServiceSpec): ServiceSpec {

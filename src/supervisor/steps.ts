@@ -4,7 +4,7 @@ import { canKeepRunning, type ServiceSpec, startsFirst } from './spec.ts'
 
 /** The facts about an instance that `nextSteps` decides by. */
 export interface ManagedService {
-  /** The service's name, or `NAME.2` for a second instance with another port. */
+  /** The service's name, or `NAME.b` for a second instance with another port. */
   readonly key: string
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec

@@ -158,7 +158,7 @@ describe('with scale', { tags: 'long' }, () => {
     await tier.ask(host, 'apply')
     await eventually(
       () => host.status(),
-      ({ services }) => services.map(({ name }) => name).join() === 'shop,shop-2',
+      ({ services }) => services.map(({ name }) => name).join() === 'shop,shop.2',
     )
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
   })

@@ -75,7 +75,7 @@ export class Shipping {
 
   /** Begins to send. Call it after all components that can delay a stop, so that it hears of a stop first. */
   async start(node: NodeContext, agent: Agent, balancing: Balancing | undefined): Promise<void> {
-    const { components, clock, supervisor, journal } = node
+    const { components, clock, journal } = node
     components.add({
       prepareToLeave: () => void (this.#stopBeganMs = clock.nowMs()),
       stop: how => void (this.#forcedStop = how === 'stop' ? agent.forcedStop : undefined),
@@ -85,7 +85,7 @@ export class Shipping {
     this.#logs = {
       node: node.node,
       journal,
-      ...hostLogsOf({ supervisor, balancer: balancing?.balancer }),
+      ...hostLogsOf(balancing?.balancer),
     }
     await this.#shipper?.start(this.#logs)
   }

@@ -143,7 +143,7 @@ test('the journal has each new state of an instance, and one record for an adopt
   }
   const supervisor = { services: () => [web], onChange: listening }
   writer.followServices(supervisor as unknown as Supervisor, scope)
-  tell({ ...web, key: 'web.2', state: 'stopped', pid: undefined, adopted: false })
+  tell({ ...web, key: 'web.b', state: 'stopped', pid: undefined, adopted: false })
   tell({ ...web, lastLines: ['more output'] })
   tell({ ...web, state: 'backoff', pid: undefined, reason: { code: 'exited', status: 3 } })
   expect(await recordsOf(writer)).toMatchObject([

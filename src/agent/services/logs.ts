@@ -49,13 +49,6 @@ function readLogPage(
   { supervisor, balancer }: LogSources,
   { service, grep, after, since, last }: RequestOf<'GET /v1/logs'>,
 ): LogPage {
-  const replicas = supervisor.services().filter(({ spec }) => spec.replicaOf === service)
-  const names = new Set([service, ...replicas.map(({ name }) => name)])
-  const wanted = supervisor.wanted('configuration')
-  const hasScale = wanted.some(({ name, scale }) => name === service && scale !== undefined)
-  // Replicas that have gone have left their logs.
-  const wasReplica = (name: string) =>
-    hasScale && name.replace(/-\d+$/, '') === service && !wanted.some(spec => spec.name === name)
   const { lines, next, more } = supervisor.readLogs({
     sinceMs: since,
     last,
@@ -63,7 +56,7 @@ function readLogPage(
     isWanted: name =>
       service === undefined
         ? name !== ACCESS_LOG || grep !== undefined
-        : names.has(name) || wasReplica(name),
+        : replicaNumber(service, name) !== undefined,
     isShown: service === ACCESS_LOG ? isShownInAccessLog : undefined,
     after: after === undefined ? undefined : parsePositions(after),
   })
@@ -84,15 +77,8 @@ function readLogPage(
 }
 
 /** Tells the shipper what the lines of this host mean. They have the same texts as in `muster logs`. */
-export function hostLogsOf({ supervisor, balancer }: LogSources): Omit<HostLogs, 'node' | 'journal'> {
+export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'node' | 'journal'> {
   return {
-    serviceOf(instance) {
-      const wanted = supervisor.wanted('configuration')
-      const template = wanted.find(
-        ({ name, scale }) => scale !== undefined && replicaNumber(name, instance) !== undefined,
-      )
-      return template?.name ?? instance
-    },
     contentOf(log, text) {
       if (serviceOf(log) === 'haproxy') return { text: balancer?.addMemberNames(text) ?? text }
       if (log !== ACCESS_LOG) return { text }

@@ -429,7 +429,7 @@ export class HostServices {
       .find(({ name, scale }) => name === service && scale !== undefined)
   }
 
-  /** Returns the names of a service's instances: `web`, `web-2` …  @throws NotFoundError */
+  /** Returns the names of a service's instances: `web`, `web.2` …  @throws NotFoundError */
   #namesOf(service: string): string[] {
     return [...new Set(this.#instancesOf(service).map(({ name }) => name))]
   }

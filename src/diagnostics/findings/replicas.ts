@@ -45,9 +45,9 @@ export function sharedBy({ facts, member }: Case): Replicas[] {
   )
 }
 
-/** Returns the service with `scale` of which the case's instance is a replica, such as `web` for `web-2`. */
+/** Returns the service with `scale` of which the case's instance is a replica, such as `web` for `web.2`. */
 export function replicasOfInstance({ facts, service }: Case): Replicas | undefined {
-  const names = [service?.name, service?.name.replace(/-\d+$/, '')]
+  const names = [service?.name, service?.name.replace(/\.\d+$/, '')]
   return facts.scaled.find(
     ({ name, hosts }) => names.includes(name) && hosts.some(host => host.name === service?.node),
   )

@@ -93,11 +93,11 @@ test('a client that reads page by page gets each line once, no matter how servic
 })
 
 test('lines of several services come in the order of their times, and the newest ones can be chosen', () => {
-  const [web, api, second] = ['web', 'api', 'web.2'].map(log => tailOf(log))
+  const [web, api, second] = ['web', 'api', 'web.b'].map(log => tailOf(log))
   const times = [
     ['web', 'w1', web],
     ['api', 'a1', api],
-    ['web.2', 'w2', second],
+    ['web.b', 'w2', second],
     ['api', 'a2', api],
   ] as const
   for (const [index, [log, line, tail]] of times.entries()) {

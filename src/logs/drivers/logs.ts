@@ -35,16 +35,16 @@ export interface LogPage {
 
 interface ServiceLine extends StoredLine {
   readonly service: string
-  /** The name of the log, for example `web.2` for the log of a second instance. */
+  /** The name of the log, for example `web.b` for the log of a second instance. */
   readonly log: string
 }
 
 const PAGE_BYTES_MAX = 256 * 1024
 const SUFFIX = '.log'
 
-/** Returns the service's name: `web` for the instance or log `web.2`. No name has a dot. */
+/** Returns the service or replica that a key or log belongs to: `web` for `web.b` and `web.release`, `web.2` for `web.2.b`. */
 export function serviceOf(key: string): string {
-  return key.replace(/\..*$/, '')
+  return key.replace(/\.[a-z]+$/, '')
 }
 
 /** Returns the names of the logs in a directory, such as `web` and `web.2`. */

@@ -17,8 +17,6 @@ export type Content = Pick<LogRecord, 'text' | 'severity' | 'request'> & { reado
 export interface HostLogs {
   readonly node: string
   readonly journal: Pick<Journal, 'read' | 'firstIndex' | 'lastIndex' | 'bytesAfter'>
-  /** Returns `web` for the replica `web-2`. */
-  readonly serviceOf: (instance: string) => string
   /** Interprets a stored line, as `muster logs` does. @returns undefined for a line that is not shipped */
   readonly contentOf: (log: string, text: string) => Content | undefined
   /** Returns the sentence for a record of the history. */

@@ -22,7 +22,7 @@ export class Records {
     this.#host = host
     this.#log = log
     this.#idPrefix = `${host.node}/${log}/${generation}/`
-    this.#origin = originOf(log, host)
+    this.#origin = originOf(log)
     this.isOfService = this.#origin.dataset === 'service'
   }
 
@@ -84,12 +84,12 @@ export class Records {
   }
 }
 
-function originOf(log: string, host: HostLogs): Pick<LogRecord, 'dataset' | 'service' | 'instance'> {
+function originOf(log: string): Pick<LogRecord, 'dataset' | 'service' | 'instance'> {
   if (log === ACCESS_LOG) return { dataset: 'access', service: 'haproxy' }
   if (log === AGENT_LOG) return { dataset: 'agent', service: 'muster' }
   if (log === HISTORY) return { dataset: 'history', service: 'muster' }
   const instance = serviceOf(log)
-  const service = host.serviceOf(instance)
+  const [service = instance] = instance.split('.')
   return { dataset: 'service', service, instance: instance === service ? undefined : instance }
 }
 

@@ -3,7 +3,7 @@ import { HOST_REPLICAS_MAX, messageOf } from '../../base/index.ts'
 import { DockerClient } from '../../docker/index.ts'
 import { StateDirError } from '../errors.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
-import { RELEASE_SUFFIX, replicaName, type ServiceSpec } from '../spec.ts'
+import { RELEASE_SUFFIX, replicaName, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import { ContainerRuntime } from './container/container-runtime.ts'
 import type { ServicePaths } from './process/launch.ts'
 import { pathsOf, ProcessRuntime } from './process/process-runtime.ts'
@@ -54,7 +54,7 @@ export class Runtimes {
   assertPathsValid(services: readonly ServiceSpec[]): void {
     for (const { name, release, scale } of services) {
       this.pathsOf(release === undefined ? name : `${name}${RELEASE_SUFFIX}`)
-      if (scale !== undefined) this.pathsOf(`${replicaName(name, HOST_REPLICAS_MAX)}.2`)
+      if (scale !== undefined) this.pathsOf(`${replicaName(name, HOST_REPLICAS_MAX)}${SECOND_SUFFIX}`)
     }
   }
 }

@@ -1016,7 +1016,7 @@ test('with port: auto, a new instance is ready on another port before the old on
   const changed = [{ ...web, env: { A: '1' } }, makeServiceSpec('broken', ['false'], { port: 9 })]
   await successor.setServices('configuration', changed)
   await successor.waitUntil(() => successor.blockedChange() !== undefined)
-  expect(successor.blockedChange()?.outdated).toEqual(['web']) // its file names begin with web.2
+  expect(successor.blockedChange()?.outdated).toEqual(['web']) // its file names begin with web.b
 })
 
 const readyInstance = async (supervisor: Supervisor, name: string, other?: string) =>
@@ -1111,7 +1111,7 @@ test('an instance that a killed agent has left is removed, also a container with
     answer.end(JSON.stringify(isList ? [container] : container))
   }).listen(config().dockerSocket)
   mkdirSync(stateDir())
-  for (const name of ['gone.log.engine-time', 'web.json', 'web.2.json'])
+  for (const name of ['gone.log.engine-time', 'web.json', 'web.b.json'])
     writeFileSync(join(stateDir(), name), '')
   const supervisor = await supervise(sleeper)
   expect(removed).toEqual(['a1'])
@@ -1174,13 +1174,13 @@ test('an instance that is replaced for its memory drains until it reaches its li
     return { gracePeriod: old.gracePeriod, next: await readyInstance(supervisor, name, id) }
   }
   for (const _ of [1, 2]) supervisor.addReplica('web')
-  const [a, b] = [await readyInstance(supervisor, 'web'), await readyInstance(supervisor, 'web-2')]
-  const [first, second] = [await replace('web', a), await replace('web-2', b)]
+  const [a, b] = [await readyInstance(supervisor, 'web'), await readyInstance(supervisor, 'web.2')]
+  const [first, second] = [await replace('web', a), await replace('web.2', b)]
   supervisor.reportMemory(a, 99)
   expect([first.gracePeriod?.aborted, second.gracePeriod?.aborted]).toEqual([false, false])
   supervisor.reportMemory(a, 100)
   expect([first.gracePeriod?.aborted, second.gracePeriod?.aborted]).toEqual([true, false])
-  await replace('web-2', second.next)
+  await replace('web.2', second.next)
   expect(second.gracePeriod?.aborted).toBe(true)
 })
 
@@ -1189,7 +1189,7 @@ test('the oldest surplus replica is hurried if a new one would exceed the maximu
   supervisor.setDrainer(gracefulDrainer)
   for (const _ of [1, 2, 3]) await readyInstance(supervisor, supervisor.addReplica('web') as string)
   const stops: ServiceStatus[] = []
-  for (const name of ['web-3', 'web-2']) {
+  for (const name of ['web.3', 'web.2']) {
     while (Date.now() <= (stops[0]?.since ?? 0)) await new Promise(resolve => setImmediate(resolve))
     supervisor.removeReplica(name, 'unasked')
     stops.push(await reached(supervisor, status => status.name === name && status.state === 'stopping'))

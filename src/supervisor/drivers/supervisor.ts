@@ -23,6 +23,7 @@ import {
   RELEASE_SUFFIX,
   releaseSpecOf,
   replicaNumber,
+  SECOND_SUFFIX,
   type ServiceSpec,
 } from '../spec.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
@@ -197,7 +198,7 @@ export class Supervisor implements AsyncDisposable {
     await this.#add(missing, owner, !isFirstCall)
   }
 
-  /** Returns the instances of a configured service: `web`, `web-2` … A replica has two while it is replaced. */
+  /** Returns the instances of a configured service: `web`, `web.2` … A replica has two while it is replaced. */
   replicasOf(service: string): ServiceStatus[] {
     return this.#ownedBy('configuration')
       .filter(({ spec }) => replicaNumber(service, spec.name) !== undefined)
@@ -645,7 +646,7 @@ export class Supervisor implements AsyncDisposable {
     const { name } = spec
     const wanted = this.#wanted.find(owner, name)
     if (wanted === undefined || this.#othersOf(outdated).length > 0) return
-    const key = this.#services.has(name) ? `${name}.2` : name
+    const key = this.#services.has(name) ? `${name}${SECOND_SUFFIX}` : name
     const hasNewConfig = hasNewConfigAfter(outdated, wanted)
     await this.#add(new Map([[key, wanted]]), owner, hasNewConfig, outdated.replaceCause).catch(
       (failure: unknown) =>

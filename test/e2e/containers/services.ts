@@ -113,7 +113,7 @@ async function replaceContainers(times: number): Promise<void> {
   await docker.start()
   await untilServers(2)
   await using laterLoad = loadOn(tier, { rates: { post: 50 } })
-  await tier.ask(web, 'restart', 'web-2') // now only `web` serves, until the new one is ready
+  await tier.ask(web, 'restart', 'web.2') // now only `web` serves, until the new one is ready
   await expectNothingLost(tier, laterLoad)
   expect(containers()).toContain(after.find(id => containers().includes(id)))
 }

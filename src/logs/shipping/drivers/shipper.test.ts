@@ -47,7 +47,6 @@ async function openHost() {
   const logs: HostLogs = {
     node: 'n1',
     journal,
-    serviceOf: instance => instance,
     contentOf: (_log, text) => ({ text }),
     sentenceOf: ({ kind }) => kind,
   }
@@ -317,4 +316,20 @@ test('no line is repeated because the position cannot be saved', async () => {
   host.write('web', 'once\n')
   await host.shipAll()
   expect(host.texts()).toEqual(['once'])
+})
+
+test('a replica has the same name in its logs and its records, also while a second instance replaces it', async () => {
+  const host = await openHost()
+  for (const log of ['web', 'web.b', 'web.2', 'web.2.b']) host.write(log, `${log}\n`, 1_000)
+  const { lines: records } = await host.source().read('')
+  expect(
+    Object.fromEntries(records.map(({ text, service, instance }) => [text, [service, instance]])),
+  ).toEqual({
+    web: ['web', undefined],
+    'web.b': ['web', undefined],
+    'web.2': ['web', 'web.2'],
+    'web.2.b': ['web', 'web.2'],
+  })
+  const { lines } = readLogs(host.services, { isWanted: name => name === 'web.2' })
+  expect(lines.map(({ text }) => text).sort()).toEqual(['web.2', 'web.2.b'])
 })

@@ -67,7 +67,7 @@ const HEALTH_MS_MAX = 30_000
  */
 export class ContainerRuntime implements Runtime {
   readonly #spec: ServiceSpec
-  /** The service's name, or `NAME.2` for a second instance. */
+  /** The service's name, or `NAME.b` for a second instance. */
   readonly #key: string
   readonly #paths: ServicePaths
   readonly #engine: DockerClient

@@ -77,7 +77,7 @@ test('replicas have names of their own, and are found by the common one', () => 
     networks: ['shop'],
   })
   const specs = replicasOf('web', settings, '10.0.0.2')
-  expect(specs.map(({ name }) => name)).toEqual(['web', 'web-2', 'web-3'])
+  expect(specs.map(({ name }) => name)).toEqual(['web', 'web.2', 'web.3'])
   expect(createOptions(specs[2] as ServiceSpec, {})).toMatchObject({
     NetworkingConfig: { EndpointsConfig: { shop: { Aliases: ['web', 'web-3'] } } },
   })

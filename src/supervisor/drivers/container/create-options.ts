@@ -42,9 +42,9 @@ export function createOptions(spec: ServiceSpec, labels: Readonly<Record<string,
   }
 }
 
-/** On a network of the user's own, other containers find the service by these names. */
+/** On a network of the user's own, other containers find the service by these names. `web.2` is no valid host name. */
 export function aliasesOf({ name, replicaOf }: ServiceSpec): readonly string[] {
-  return replicaOf === undefined ? [name] : [replicaOf, name]
+  return replicaOf === undefined ? [name] : [replicaOf, name.replace('.', '-')]
 }
 
 function healthcheckOf({ test, interval, timeout, retries, start_period }: Healthcheck): object {
