@@ -13,9 +13,13 @@ const CONSEQUENCE =
   /exit(?:ed|ing)?\b|giving up|gave up|abort|terminat|shutting down|\*\*\*|^npm (?:ERR!|error)|(?:failed|unable) to (?:start|boot|run)\W*$|(?:startup|start|run|build|step|command) (?:has )?failed|could not create any/i
 /** The program has gone on after these lines. */
 const HARMLESS = /\b(?:using (?:the )?default|falling back|ignor(?:ed|ing)|skipp(?:ed|ing)|continuing)/i
-/** Lines of a program that is well: its notes, and its access log. */
-const ROUTINE =
-  /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:level|lvl)=(?:info|debug)|\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
+/** The notes of a program. They explain no failure, and do not show that the program is well. */
+const NOTE = /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:level|lvl)=(?:info|debug)/
+/** A line of an access log. */
+const REQUEST = /\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
+/** The level of a logger's record. An exception has none, and prints its cause after itself. */
+const LOGGED_ERROR =
+  /\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\[(?:error|crit|emerg)\]|\b(?:level|lvl)=/
 /** An IP address or a port, such as `localhost:5432`. */
 const ADDRESS = /\b\d{1,3}(?:\.\d{1,3}){3}\b|:\d{4,5}\b/
 /** A program gets these signals for its own faults. Others are sent by somebody else. */
@@ -25,8 +29,8 @@ const SENT_SIGNAL_STATUSES = [129, 130, 137, 143]
 /** The words of a shell for a command that got one of these signals. */
 const SENT_SIGNAL = /\b(?:Killed|Terminated|Hangup)\b/
 
-/** A program that has written so many routine lines after an error has survived that error. */
-const ROUTINE_LINES_MAX = 20
+/** A program that has answered so many requests after an error has survived that error. */
+const REQUESTS_MAX = 20
 /** A cause is at most so many lines before its consequence. Indented lines do not count. */
 const CAUSE_DISTANCE_MAX = 12
 
@@ -65,14 +69,14 @@ export function quoteOf(line: string, lengthMax: number): string {
   return start === 0 ? text.slice(0, lengthMax) : `…${text.slice(start + 1, start + lengthMax)}`
 }
 
-/** Returns the lines since the program was last well, without the routine ones. The last line is first. */
+/** Returns the lines since the program last served requests, without the routine ones. The last line is first. */
 function lastWords(output: readonly string[]): Line[] {
   const lines: Line[] = []
-  let routineCount = 0
-  for (let index = output.length - 1; index >= 0 && routineCount < ROUTINE_LINES_MAX; index--) {
+  let requestCount = 0
+  for (let index = output.length - 1; index >= 0 && requestCount < REQUESTS_MAX; index--) {
     const text = plainText(output[index] ?? '')
-    const isRoutine = ROUTINE.test(text) && !ERROR_NAME.test(text)
-    routineCount += Number(isRoutine)
+    const isRoutine = (NOTE.test(text) || REQUEST.test(text)) && !ERROR_NAME.test(text)
+    requestCount += Number(isRoutine && REQUEST.test(text))
     // The line stays as a border between two errors.
     lines.push({ index, text: isRoutine || HARMLESS.test(text) ? '-' : text })
   }
@@ -81,7 +85,8 @@ function lastWords(output: readonly string[]): Line[] {
 
 /**
  * Returns the last error, or one that belongs to it, such as its cause. Only indented lines are
- * between such errors. One with an address is preferred.
+ * between such errors. The first record of a logger is the cause of its later ones. Among exceptions,
+ * the last one is the cause, and one with an address is preferred.
  */
 function lastError(lines: readonly Line[]): Line | undefined {
   const errors: Line[] = []
@@ -89,7 +94,9 @@ function lastError(lines: readonly Line[]): Line | undefined {
     if (ERROR_NAME.test(line.text)) errors.push(line)
     else if (errors.length > 0 && isUnindented(line)) break
   }
+  const isLogged = errors.every(({ text }) => LOGGED_ERROR.test(text))
   return (
+    (isLogged ? errors.findLast(({ text }) => !isConsequence(text)) : undefined) ??
     errors.find(({ text }) => ADDRESS.test(text)) ??
     errors.find(({ text }) => !isConsequence(text)) ??
     errors[0]

@@ -36,6 +36,19 @@ test.for<[string, number, ...string[]]>([
     'retrying in 2 s',
     '[ERROR] giving up on 0.0.0.0:8125',
   ],
+  [
+    'a program that tries again',
+    1,
+    "»[ERROR] Connection in use: ('0.0.0.0', 8000)",
+    '[ERROR] Retrying in 1 second.',
+    "[ERROR] Can't connect to ('0.0.0.0', 8000)",
+  ],
+  [
+    'an error before many notes',
+    1,
+    '»ERROR no license',
+    ...Array.from({ length: 65 }, (_, id) => `INFO closing worker ${id}`),
+  ],
   ['advice', 127, '»sh: 1: tsup: not found', 'Missing tools come with "npm ci".'],
   [
     'Perl',
