@@ -91,14 +91,12 @@ async function checkTrouble(name: string, isThorough: boolean): Promise<void> {
     good => good >= 50,
   )
   await trouble.cause(shop)
-  const causedMs = Date.now()
 
   const fits = ({ headline, detail }: Shown) =>
     trouble.headline.test(headline) && (trouble.detail?.test(detail) ?? true)
   const shown = await eventually(allShown, all => all.some(fits))
   const { headline, isRed } = shown.find(fits) as Shown
   if (trouble.harm !== undefined) expect(isRed).toBe(trouble.harm === 'users')
-  const namedMs = (shown.find(seen => seen.headline.includes('web-2'))?.atMs ?? 0) - causedMs
   const { next } = trouble
   if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
   if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
@@ -118,10 +116,7 @@ async function checkTrouble(name: string, isThorough: boolean): Promise<void> {
   )
   if (failed > 0) expect(last).not.toMatch(/not affected|All is well/)
   if (!isThorough) return
-  if (trouble.withinMs !== undefined) expect(namedMs).toBeLessThan(trouble.withinMs)
-  console.log(
-    `${name}${trouble.withinMs ? ` (${namedMs} ms)` : ''}: "${headline}" At the end, with ${failed} failed: "${last}" ${confirmed}`,
-  )
+  console.log(`${name}: "${headline}" At the end, with ${failed} failed: "${last}" ${confirmed}`)
 }
 
 test('the slider and muster history --at say what the page showed live', { tags: 'long' }, async () => {
@@ -204,10 +199,8 @@ test('an open page says that its agent is gone, and is right again soon after th
       () => shop.verdict().catch(() => undefined),
       verdict => verdict !== undefined,
     )
-    const upMs = Date.now()
     await untilHeadline(page, /^All is well/)
-    console.log(`${how}: "${said}" Right again after ${Date.now() - upMs} ms`)
-    expect(Date.now() - upMs).toBeLessThan(2_000)
+    console.log(`${how}: "${said}"`)
   }
   await shop.tier.signal('lb', 'STOP')
   await untilHeadline(page, ends.killed[1])

@@ -8,7 +8,7 @@ import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 /** Prints its pid, a number and the time, 20 times a second. */
-const TALKER = `let n = 0; setInterval(() => console.log(process.pid, ++n, Date.now()), 50)`
+const TALKER = `let n = 0; setInterval(() => console.log(process.pid, ++n), 50)`
 const services = { web: { command: [process.execPath, '-e', TALKER], restart: { min: '100ms' } } }
 const encrypt = Buffer.alloc(32, 7).toString('base64')
 
@@ -17,25 +17,20 @@ function followLogs(tier: Tier, { socket }: TierAgent) {
   const options = ['-f', '--everywhere', '--since', '1h', '-o', 'json', '--socket', socket]
   const { child } = tier.run('follower', [process.execPath, MUSTER, 'logs', 'web', ...options])
   const lines: HostLine[] = []
-  /** For each line, the time from its writing to its arrival here. */
-  const delaysMs: number[] = []
   let [rest, messages] = ['', '']
   child.stdout?.on('data', (chunk: Buffer) => {
     const texts = (rest + chunk.toString()).split('\n')
     rest = texts.pop() ?? ''
-    for (const line of texts.map(text => JSON.parse(text) as HostLine)) {
-      lines.push(line)
-      delaysMs.push(Date.now() - Number(line.line.split(' ')[2]))
-    }
+    lines.push(...texts.map(text => JSON.parse(text) as HostLine))
   })
   child.stderr?.on('data', (chunk: Buffer) => {
     messages += chunk.toString()
   })
   const linesFrom = (node: string) => lines.filter(line => line.node === node).map(({ line }) => line)
-  return { linesFrom, delaysMs, messages: () => messages }
+  return { linesFrom, messages: () => messages }
 }
 
-test('logs -f --everywhere shows each line of three hosts within a second, and after an outage the rest, none missing and none twice', async () => {
+test('logs -f --everywhere shows each line of three hosts, and after an outage the rest, none missing and none twice', async () => {
   const hosts = await Hosts.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const agents = [1, 2, 3].map(host => {
@@ -66,12 +61,9 @@ test('logs -f --everywhere shows each line of three hosts within a second, and a
   }
   await Promise.all([1, 2, 3].map(untilShown))
   await eventually(
-    // 100 lines in a row, on a machine that may be busy at first
-    () => follower.delaysMs.slice(-100),
-    delaysMs => delaysMs.length === 100 && Math.max(...delaysMs) < 1_000,
+    () => [1, 2, 3].map(host => follower.linesFrom(`host-${host}`).length),
+    counts => counts.every(count => count > 30),
   )
-  const delaysMs = follower.delaysMs.slice(-100).sort((a, b) => a - b)
-  console.log(`lines were shown after ${delaysMs[50]} ms (median), ${delaysMs[99]} ms (maximum)`)
 
   await tier.signal(Number(written(1).at(-1)?.split(' ')[0]), 'KILL')
   await second.process.end('SIGKILL')

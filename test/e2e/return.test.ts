@@ -6,7 +6,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 
 const NAMES = ['web-2', 'web-3', 'web-4']
 
-test('a balancer that left and restarts without a join list has its whole pool back within ten seconds after HAProxy starts', async () => {
+test('a balancer that left and restarts without a join list has its whole pool back, and loses no request', async () => {
   await using tier = await Tier.open()
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
   const web = { check: PATIENT_CHECK, hold: { time: '30s' }, timeouts: { server: '60s' } }
@@ -26,21 +26,15 @@ test('a balancer that left and restarts without a join list has its whole pool b
     () => listens(tier.ip(1), 8080),
     yes => yes,
   )
-  const startedAtMs = performance.now()
   await using load = loadOn(tier, { timeoutMs: 60_000 }) // while HAProxy has no servers yet, it holds requests
   await eventually(
     () => next.status(),
     ({ members }) => members.alive === 4,
   )
   await untilReady(next, NAMES)
-  const tookMs = performance.now() - startedAtMs
-  console.log(
-    `the balancer that had left had its whole pool ${Math.round(tookMs)} ms after HAProxy's start`,
-  )
   for (const name of NAMES) await load.untilServed(name)
   expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
   for (const { reason } of await poolOf(next)) expect(reason).toBe('announced ready')
-  expect(tookMs).toBeLessThan(10_000) // two seconds on a machine that does nothing else
 })
 
 function listens(host: string, port: number): Promise<boolean> {

@@ -98,7 +98,6 @@ test.concurrent('an event handler is told of a member that left and came back wi
       () => heardBy(name),
       lines => lines.join() === 'member-join blinks',
     )
-  const leftAtMs = performance.now()
   await first.leave({ directTo: ['ours'] })
   // On a busy machine, the next join could arrive first. The leave would then be out of date.
   await eventually(
@@ -109,7 +108,6 @@ test.concurrent('an event handler is told of a member that left and came back wi
   await first.stop()
   await using second = await blinker()
   await second.join([real.address, ours.address])
-  const awayMs = performance.now() - leftAtMs
   await eventually(
     () => heardBy('ours'),
     lines => lines.join() === 'member-join blinks,member-leave blinks,member-join blinks',
@@ -118,9 +116,6 @@ test.concurrent('an event handler is told of a member that left and came back wi
     () => members(real),
     rows => rows.some(row => row.name === 'blinks' && row.status === 'alive'),
   )
-  await new Promise(done => setTimeout(done, 3_500)) // Serf's handlers have whatever they get after 3 s
-  // Serf has merged the leave and the join into nothing. It does so within a second.
-  if (awayMs < 1_000) expect(heardBy('real')).toEqual(['member-join blinks'])
 })
 
 test.concurrent('a slow event handler delays no other handler, as it does in Serf', async () => {

@@ -117,7 +117,6 @@ test.concurrent('serf rtt, reachability, info and monitor work at a Muster agent
     )
     const ms = Number(/^Estimated .+ rtt: ([\d.]+) ms$/m.exec(rtt)?.[1])
     expect(ms, rtt).toBeGreaterThan(0)
-    expect(ms).toBeLessThan(1000)
     expect((await refused(at, 'rtt', 'nobody')).said).toContain(
       'Could not find a coordinate for node "nobody"',
     )

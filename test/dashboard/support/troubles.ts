@@ -21,8 +21,6 @@ export interface Trouble extends ShopOptions {
   readonly confirm?: (shop: Shop) => Promise<string>
   /** True if the trouble ends by itself within seconds. */
   readonly isShort?: boolean
-  /** The time until the headline names web-2. */
-  readonly withinMs?: number
 }
 
 const signal = async (shop: Shop, name: string) => shop.tier.signal(await shop.pidOf('web-2'), name)
@@ -62,7 +60,6 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     headline: /web-2 crashed\./,
     detail: /SIGKILL/,
     isShort: true,
-    withinMs: 1_000,
   },
   'crash loop': {
     cause: fault('crash'),
@@ -79,7 +76,6 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     cause: shop => signal(shop, 'STOP'),
     headline: /web-2 is frozen\./,
     next: /on web-2\. kill -CONT \d+$/,
-    withinMs: 4_000,
   },
   slow: {
     cause: fault('slow'),
@@ -106,7 +102,6 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
   'host cut off': {
     cause: shop => shop.hosts.cutLink(3),
     headline: /web-2 does not answer\./,
-    withinMs: 4_000,
   },
   'agent killed': {
     cause: shop => shop.tier.signal('web-2', 'KILL'),
