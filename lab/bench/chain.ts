@@ -1,6 +1,6 @@
 /** A balancer and its servers, joined by gossip: by Muster, or by what people put together by hand. */
 import { once } from 'node:events'
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { apiRequest, type AgentStatus } from '../../src/api/index.ts'
@@ -9,8 +9,7 @@ import { MUSTER, programPath } from '../harness/programs.ts'
 import { TestProcess } from '../harness/test-process.ts'
 import { type MusterConfig, PORTS, Tier, type TierAgent } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
-import { command, serving } from './haproxy.ts'
-import { type MembersPlan, membersCommand } from './members-plan.ts'
+import { serving } from './haproxy.ts'
 import { killAll } from './processes.ts'
 
 const HANDLERS = resolve(import.meta.dirname, 'hand-made')
@@ -28,17 +27,6 @@ export interface Crashable {
   webPid(): Promise<number>
   /** Starts the web process again where nobody else does. */
   revive(): void
-}
-
-export interface BalancerOptions {
-  /** Slots in Muster's pool; by default as many as the template chooses. */
-  readonly slots?: number
-  /** The host that it joins; by default it waits to be joined. */
-  readonly joins?: number
-  /** By hand: tags that change are a reload, too; Muster always follows them. */
-  readonly updates?: boolean
-  /** Muster only: serves HAProxy's statistics page on port 1936. */
-  readonly hasStatsPage?: boolean
 }
 
 /** The steps of a benchmark on a tier, for either make. */
@@ -64,11 +52,6 @@ export class Chain implements AsyncDisposable {
     return join(this.#tier.directory, this.make === 'muster' ? 'lb/r/haproxy.sock' : 'haproxy.sock')
   }
 
-  /** HAProxy's configuration. */
-  get haproxyConfig(): string {
-    return join(this.#tier.directory, this.make === 'muster' ? 'lb/s/haproxy.cfg' : 'haproxy.cfg')
-  }
-
   /** The balancer's agent. */
   get balancer(): TestProcess {
     if (this.#balancer === undefined) throw new Error(`${this.make}: no balancer has been started`)
@@ -79,9 +62,8 @@ export class Chain implements AsyncDisposable {
     return this.#tier.ip(host)
   }
 
-  startBalancer(options: BalancerOptions = {}): void {
-    this.#balancer =
-      this.make === 'muster' ? this.#musterBalancer(options) : this.#handMadeBalancer(options)
+  startBalancer(): void {
+    this.#balancer = this.make === 'muster' ? this.#musterBalancer() : this.#handMadeBalancer()
   }
 
   /** Waits until HAProxy answers or, by hand, where it starts with the first server, until the agent runs. */
@@ -94,14 +76,6 @@ export class Chain implements AsyncDisposable {
     )
   }
 
-  /** Kills the balancer's agent and HAProxy, and removes all that they have written. */
-  async loseBalancer(): Promise<void> {
-    await this.balancer.end('SIGKILL')
-    await killAll(`${this.#tier.directory}/`, 'haproxy.cfg')
-    for (const name of ['lb', 'haproxy.cfg', 'haproxy.pid', 'haproxy.sock', 'members'])
-      rmSync(join(this.#tier.directory, name), { recursive: true, force: true })
-  }
-
   /** Counts the failed members that the balancer's agent knows; by hand, failures since its start. */
   async failed(): Promise<number> {
     if (this.make === 'hand-made') return this.balancer.output.split('EventMemberFailed').length - 1
@@ -110,14 +84,6 @@ export class Chain implements AsyncDisposable {
       'GET /v1/status',
     )
     return status.members.failed
-  }
-
-  /** How often HAProxy was told to read its configuration again: its master counts, by hand the handlers do. */
-  async reloads(): Promise<number> {
-    if (this.make === 'hand-made')
-      return readFileSync(join(this.#tier.directory, 'reloads'), 'utf8').length
-    const processes = await command(join(this.#tier.directory, 'lb/r/haproxy-master.sock'), 'show proc')
-    return Number(/^\d+\s+master\s+(\d+)/m.exec(processes)?.[1])
   }
 
   /** A web server that listens, without an agent. */
@@ -137,11 +103,6 @@ export class Chain implements AsyncDisposable {
       { HOST: hosts.map(host => this.ip(host)).join() },
       hosts[0],
     )
-  }
-
-  /** Serf's members in one process, none of them with a program of its own; see `members.ts`. */
-  members(plan: MembersPlan): TestProcess {
-    return this.#tier.spawn(membersCommand(plan))
   }
 
   /**
@@ -186,24 +147,21 @@ export class Chain implements AsyncDisposable {
     await killAll(`${this.#tier.directory}/`, 'haproxy.cfg')
   }
 
-  #musterBalancer({ slots, joins, hasStatsPage = false }: BalancerOptions): TestProcess {
+  #musterBalancer(): TestProcess {
     const site = `${this.ip(BALANCER_HOST)}:8080`
-    const stats = hasStatsPage && `${this.ip(BALANCER_HOST)}:1936`
-    const web = slots === undefined ? {} : { slots }
     const config = {
       node: { name: 'lb', tags: { role: 'balancer' } },
-      balancer: { stats, frontends: { http: { bind: site, pool: 'web' } }, pools: { web } },
+      balancer: { stats: false, frontends: { http: { bind: site, pool: 'web' } }, pools: { web: {} } },
     }
-    return this.#configured('lb', BALANCER_HOST, config, joins).process
+    return this.#configured('lb', BALANCER_HOST, config).process
   }
 
-  #handMadeBalancer({ joins, updates = false }: BalancerOptions): TestProcess {
+  #handMadeBalancer(): TestProcess {
     writeFileSync(join(this.#tier.directory, 'members'), '')
     const ip = this.ip(BALANCER_HOST)
     const handlers = [
       `-event-handler=member-join=bash ${HANDLERS}/member-join.sh`,
       `-event-handler=member-leave,member-failed=bash ${HANDLERS}/member-leave.sh`,
-      ...(updates ? [`-event-handler=member-update=bash ${HANDLERS}/reload.sh`] : []),
     ]
     const flags = [
       'agent',
@@ -213,9 +171,8 @@ export class Chain implements AsyncDisposable {
       '-tag',
       'role=balancer',
     ]
-    const joined = joins === undefined ? [] : [`-join=${this.ip(joins)}:7946`]
     const env = { CHAIN_DIR: this.#tier.directory, CHAIN_SITE: `${ip}:8080` }
-    return this.#tier.spawn([programPath('serf'), ...flags, ...joined, ...handlers], env, BALANCER_HOST)
+    return this.#tier.spawn([programPath('serf'), ...flags, ...handlers], env, BALANCER_HOST)
   }
 
   #supervised(host: number): Crashable {

@@ -1,8 +1,7 @@
-/** Measures an idle agent in clusters of three sizes, and one that hears a thousand events a minute. */
+/** Measures an idle agent in clusters of three sizes. */
 import { execFileSync } from 'node:child_process'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { RpcClient } from '../../src/serf/index.ts'
 import type { TestProcess } from '../harness/test-process.ts'
 import type { Bench } from './bench.ts'
 import { processorMs, statusMib } from './processor.ts'
@@ -10,11 +9,8 @@ import { MeasuredRing } from './ring.ts'
 import { head, row } from './table.ts'
 
 const SIZES = [3, 50, 200]
-/** Where an event is sent by one of the others every 60 ms. */
-const BUSY = { size: 5, eventsPerMinute: 1000 }
 /** Measured agents of each make, as far as the cluster has members; the rest is Serf's. */
 const MEASURED = 2
-const EVENT_BYTES = 64
 /** About 30 s after its start, Node shrinks its heap once. This takes 100 ms of processor time. */
 const SETTLE_MS = 45_000
 const MEASURE_MS = 30_000
@@ -34,7 +30,7 @@ export async function idleTable(bench: Bench): Promise<void> {
   }
   const [size = 3] = SIZES
   bench.note(`a cluster of ${size}, with the Node of the Debian package`)
-  const costs = await costsIn(size, bench, { node: packagedNode() })
+  const costs = await costsIn(size, bench, packagedNode())
   print(`… of ${size}, with the Debian package's Node`, costs)
 }
 
@@ -42,12 +38,6 @@ export async function idleTable(bench: Bench): Promise<void> {
 export function packagedNode(): string {
   const script = resolve(import.meta.dirname, '../../scripts/packaged-node.mjs')
   return join(execFileSync(process.execPath, [script], { encoding: 'utf8' }).trim(), 'bin/node')
-}
-
-export async function busyTable(bench: Bench): Promise<void> {
-  const { size, eventsPerMinute } = BUSY
-  const costs = await costsIn(size, bench, { eventsPerMinute })
-  print(`an agent that hears ${eventsPerMinute} events/min`, costs)
 }
 
 interface Costs {
@@ -69,18 +59,8 @@ function print(title: string, { ours, theirs }: Costs): void {
   console.log(line('processor, ms per s', 'cpuMsPerSecond'))
 }
 
-interface Conditions {
-  /** Sent by the first agent, which is Serf's and in a cluster this large is not measured. */
-  readonly eventsPerMinute?: number
-  /** The program that runs Muster's agents, if it is not the Node of this process. */
-  readonly node?: string
-}
-
-async function costsIn(
-  size: number,
-  bench: Bench,
-  { eventsPerMinute = 0, node }: Conditions = {},
-): Promise<Costs> {
+/** @param node the program that runs Muster's agents. Default: the Node of this process */
+async function costsIn(size: number, bench: Bench, node?: string): Promise<Costs> {
   await using ring = new MeasuredRing()
   if (node !== undefined) ring.node = node
   const hosts = Array.from({ length: size }, (_, index) => index + 1)
@@ -90,25 +70,12 @@ async function costsIn(
   await ring.untilWhole(size)
   ring.hangUp()
   bench.note(`a cluster of ${size}: measuring`)
-  const silence = new AbortController()
-  const sending =
-    eventsPerMinute > 0 ? send(await ring.client(1), eventsPerMinute, silence.signal) : undefined
   const costs = await idleCosts([...musters, ...serfs.slice(-MEASURED)])
-  silence.abort()
-  await sending
   await ring.client(size)
   const { alive } = await ring.countsOf(size) // of those who were not asked before, as that costs something
   if (alive !== size) throw new Error(`a measured agent knew ${alive} of ${size} members`)
   bench.each(`ring of ${size}`, costs)
   return { ours: costs.slice(0, MEASURED), theirs: costs.slice(MEASURED) }
-}
-
-/** Events, each of its own name, until `signal`. */
-async function send(client: RpcClient, perMinute: number, signal: AbortSignal): Promise<void> {
-  for (let i = 0; !signal.aborted; i++) {
-    await client.event(`event-${i}`, new Uint8Array(EVENT_BYTES), false)
-    await pause(60_000 / perMinute)
-  }
 }
 
 /** Measures all of them over the same seconds, after some of rest. */

@@ -13,28 +13,15 @@ import { programPath } from '../harness/programs.ts'
 import { actsTable } from './acts.ts'
 import { addressTable } from './address.ts'
 import type { Table } from './bench.ts'
-import { containersTable } from './containers.ts'
-import { convergenceTable } from './convergence.ts'
 import { cutTable } from './cut.ts'
-import { stepTable, wakeTable } from './demand.ts'
-import { emptyTable } from './empty.ts'
 import { enclosed } from './enclosure.ts'
 import { healTable } from './heal.ts'
-import { hundredTable } from './hundred.ts'
-import { busyTable, idleTable, packagedNode } from './idle.ts'
+import { idleTable, packagedNode } from './idle.ts'
 import { overloadTable } from './overload.ts'
-import { packetsTable } from './packets.ts'
-import { pageTable } from './page.ts'
-import { journalTable } from './journal.ts'
 import { largePoolTable } from './large-pool.ts'
-import { planTable } from './plan.ts'
 import { proverTable } from './prover.ts'
 import { registriesTable } from './registries.ts'
 import { accessLogTable, requestTable } from './request.ts'
-import { rpcTable } from './rpc.ts'
-import { shippingTable } from './shipping.ts'
-import { simulatorTable } from './simulator.ts'
-import { updatesTable } from './updates.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
 /** Some minutes more than it takes on two processors. */
@@ -44,8 +31,6 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   join: { what: 'join, leave and crash: until the traffic follows', table: actsTable },
   cut: { what: 'a host whose cables are cut', table: cutTable },
   heal: { what: 'a power cut: until N replicas are in traffic, beside Docker Swarm', table: healTable },
-  step: { what: 'a step in the traffic: until new replicas start', table: stepTable },
-  wake: { what: 'a first request at min: 0', table: wakeTable },
   overload: {
     what: 'a surge and a hung replica, beside HAProxy by hand, Traefik and Caddy',
     table: overloadTable,
@@ -58,39 +43,20 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     what: 'Consul and Nomad: new servers and a rolling update, beside Traefik',
     table: registriesTable,
   },
-  hundred: { what: '100 servers joining within 5 s', table: hundredTable },
-  empty: { what: 'a balancer replaced by an empty one', table: emptyTable },
-  ring: {
-    what: 'a cluster of 100: until all know of one join, leave, kill, event, query',
-    table: convergenceTable,
-  },
   idle: { what: 'memory and processor of an idle agent in clusters of 3, 50, 200', table: idleTable },
-  busy: { what: 'the same of an agent that hears 1,000 events a minute', table: busyTable },
-  rpc: { what: 'RPC calls per second', table: rpcTable },
-  packets: { what: 'packets per second of one processor', table: packetsTable },
-  journal: { what: 'a full journal: writing, memory, and how the pools were', table: journalTable },
-  plan: {
-    what: 'one change in pools of 10 to 5,000 servers; 1,000 by commands and by reloads',
-    table: planTable,
-  },
   'large-pool': {
     what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
     table: largePoolTable,
   },
   request: { what: 'processor time of HAProxy for each request', table: requestTable },
   access: { what: 'what the access log costs for each request', table: accessLogTable },
-  shipping: { what: 'logs to a sink: lines a second and delay, beside rsyslog', table: shippingTable },
-  updates: { what: '10 changes a second: processor time of the balancer', table: updatesTable },
-  page: { what: 'the dashboard with 200 servers: first content, processor time', table: pageTable },
   prover: { what: "how much prove's own client can send", table: proverTable },
-  containers: { what: 'services in containers beside processes', table: containersTable },
-  sim: { what: 'simulated clusters: speed, size, and a week of churn', table: simulatorTable },
 }
 
 const HELP = `npm run bench [-- [--only TABLE,…] [--each]]
 
 Measures Muster beside a hand-made chain of Serf, handlers and HAProxy, and beside Serf.
-Everything takes about 35 minutes; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
+Everything takes about half an hour; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
 
   --only TABLE,…   only these tables:
 ${Object.entries(TABLES)
