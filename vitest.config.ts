@@ -56,7 +56,7 @@ export default defineConfig({
       {
         name: 'system',
         description:
-          'A test of a module that needs root or a system package. `npm run test:unit` leaves it out.',
+          'A test of a module that needs root, or a system package other than HAProxy. `npm run test:unit` leaves it out.',
       },
       { name: 'long', description: 'Runs in `npm run test:slow`, and not in `npm test`.' },
       {

@@ -14,14 +14,27 @@ const LOG_LINES_SHOWN = 200
 
 const LONG = ['--tagsFilter', 'long']
 const ONE_BY_ONE = '--no-file-parallelism'
+/** These tests start whole agents on loopback addresses, and need only HAProxy. */
+const ROUNDS = ['rolling', 'deploy', 'scale-by-hand', 'follow-request'].map(
+  name => `test/e2e/${name}.test.ts`,
+)
 
 /**
  * The stages of each suite. They run one after another, and the steps of one stage run side by side. A step is a
- * `script`, or Vitest on some `projects`. With `file`, it takes only that file. A file belongs to the first step that takes it.
+ * `script`, or Vitest on some `projects`. With `file`, it takes only that file, and `also` adds files. A file belongs to the first step that takes it.
  * A step that `downloads` keeps the host's network.
  */
 const SUITES = {
-  unit: [[{ name: 'unit', projects: ['modules'], options: ['--tagsFilter', '!long && !system'] }]],
+  unit: [
+    [
+      {
+        name: 'unit',
+        projects: ['modules'],
+        also: ROUNDS,
+        options: ['--tagsFilter', '!long && !system'],
+      },
+    ],
+  ],
   test: [
     [{ name: 'test', projects: ['modules', 'e2e', 'dashboard'], options: ['--tagsFilter', '!long'] }],
   ],
@@ -89,7 +102,8 @@ function listStages() {
   const free = new Map(listed.map(({ file, projectName }) => [relative('.', file), projectName]))
   const withFiles = step => {
     const files = [...free.keys()].filter(
-      file => file === step.file || step.projects?.includes(free.get(file)),
+      file =>
+        file === step.file || step.also?.includes(file) || step.projects?.includes(free.get(file)),
     )
     for (const file of files) free.delete(file)
     return { ...step, files }

@@ -149,8 +149,8 @@ need_packages() {
   say_what_to_install "$missing"
   if [ "${CI:-}" = true ]; then exit 1; fi
   case $use in
-    demo) command -v haproxy >/dev/null || exit 1 ;;
-    *) say 'going on; what needs them will fail or be skipped. npm run test:unit needs none of them' ;;
+    demo | unit) command -v haproxy >/dev/null || exit 1 ;;
+    *) say 'going on; what needs them will fail or be skipped. npm run test:unit needs only HAProxy' ;;
   esac
 }
 

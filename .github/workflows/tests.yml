@@ -16,7 +16,7 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  # As an ordinary user, without HAProxy and Serf: this shows a test that lacks the tag `system`.
+  # As an ordinary user, with HAProxy and without Serf: this shows a test that lacks the tag `system`.
   unit:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -25,6 +25,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20
+      - run: sudo apt-get update && sudo apt-get install --no-install-recommends haproxy
       - run: npm run test:unit
 
   audit:

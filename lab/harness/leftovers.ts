@@ -16,11 +16,14 @@ export const MARK = 'DEMO_RUN_OF_MUSTER'
 const SWEEP_MS_MAX = 5000
 const SWEEP_EVERY_MS = 50
 
-/**
- * Kills all processes of the demo `run`, even those that have lost their parent, and removes the
- * directory.
- */
+/** Kills all processes of the demo `run`, and removes the directory. */
 export async function sweep(run: string, directory: string, clock: Clock): Promise<void> {
+  await killMarked(run, clock)
+  rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
+}
+
+/** Kills all processes that have `run` as their `MARK`, even those that have lost their parent. */
+export async function killMarked(run: string, clock: Clock): Promise<void> {
   const untilMs = clock.nowMs() + SWEEP_MS_MAX
   for (;;) {
     const found = processesWith(MARK, run)
@@ -28,7 +31,6 @@ export async function sweep(run: string, directory: string, clock: Clock): Promi
     for (const identity of found) signalProcess(identity, 'SIGKILL')
     await sleep(clock, SWEEP_EVERY_MS)
   }
-  rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
 }
 
 /** The processes that have this variable in their environment. */

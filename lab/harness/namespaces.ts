@@ -1,8 +1,10 @@
 /** The hosts of a test: process namespaces that end with the test, and the addresses in them. */
-import { type ChildProcess, execFile, spawn } from 'node:child_process'
+import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
+import { systemClock } from '../../src/base/index.ts'
+import { killMarked, MARK } from './leftovers.ts'
 import { programPath } from './programs.ts'
 
 const run = promisify(execFile)
@@ -29,6 +31,7 @@ export interface TierHosts extends AsyncDisposable {
 /** Parallel test processes use different networks. */
 const worker = Number(process.env['VITEST_POOL_ID'] ?? 0) % 4
 let used = 0
+let mayUnshare: boolean | undefined
 
 /**
  * The first three numbers of loopback addresses that no other test uses, such as `127.111.7`.
@@ -146,6 +149,22 @@ export class Namespace implements AsyncDisposable {
 export function bareLoopback(net = freshNet(), before = 0): TierHosts {
   const ip = (host: number) => `${net}.${before + host}`
   return { ip, siteIp: ip(1), enter: () => [], [Symbol.asyncDispose]: () => Promise.resolve() }
+}
+
+/**
+ * Opens hosts that are loopback addresses. Most users may not make a process namespace. Then a variable
+ * marks the processes, so that they end with the test all the same.
+ */
+export async function openLoopback(): Promise<TierHosts> {
+  mayUnshare ??= spawnSync(programPath('unshare'), ['-pf', '--mount-proc', 'true']).status === 0
+  if (mayUnshare) return await Loopback.open()
+  const net = freshNet()
+  const run = `${process.pid}/${net}`
+  return {
+    ...bareLoopback(net),
+    env: { [MARK]: run },
+    [Symbol.asyncDispose]: () => killMarked(run, systemClock),
+  }
 }
 
 /** Hosts that are loopback addresses in a process namespace. They start quickly, and their network cannot be cut. */

@@ -20,7 +20,7 @@ import { type AgentStatus, apiRequest, type ServerReport } from '../../src/api/i
 import { systemClock, systemRandom } from '../../src/base/index.ts'
 import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/index.ts'
 import { classicTemplate } from './classic-template.ts'
-import { bareLoopback, Loopback, type TierHosts } from './namespaces.ts'
+import { bareLoopback, openLoopback, type TierHosts } from './namespaces.ts'
 import { get } from './get.ts'
 import { MUSTER, PLAIN_WEBAPP, programPath, WEBAPP } from './programs.ts'
 import { TestProcess } from './test-process.ts'
@@ -94,7 +94,7 @@ export class Tier implements AsyncDisposable {
    * @param hosts end with the tier. Default: loopback addresses
    */
   static async open(hosts?: TierHosts): Promise<Tier> {
-    const tier = new Tier(hosts ?? (await Loopback.open()))
+    const tier = new Tier(hosts ?? (await openLoopback()))
     tier.webapp = PLAIN_WEBAPP
     tier.defaultKey = RING_KEY
     return tier
@@ -171,8 +171,8 @@ export class Tier implements AsyncDisposable {
   async signal(target: string | number, signal: string, host = 1): Promise<void> {
     const pid =
       typeof target === 'number' ? target : Number(readFileSync(this.#pidFile(target), 'utf8'))
-    const [command, ...argv] = this.#hosts.enter(host)
-    await run(command as string, [...argv, 'kill', '-s', signal, String(pid)])
+    const [command, ...argv] = [...this.#hosts.enter(host), 'kill', '-s', signal, String(pid)]
+    await run(command as string, argv)
   }
 
   /** Starts the sample web application on a host, without an agent. */

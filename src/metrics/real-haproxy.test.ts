@@ -1,4 +1,3 @@
-// @module-tag system
 import { afterEach, expect, test } from 'vitest'
 import { until } from '../../lab/harness/wait.ts'
 import { endAll, endings, get, rig, web } from '../../test/support/index.ts'

@@ -1,4 +1,3 @@
-// @module-tag system
 import { writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'

@@ -39,9 +39,7 @@ test('no worker serves before the first one has loaded its file', () => {
   expect(processes).toMatchObject({ masterPid: 20_239, workerPid: undefined, oldWorkerPids: [] })
 })
 
-test('a failed reload is reported at once, the old worker serves, and the next reload succeeds', {
-  tags: 'system',
-}, async () => {
+test('a failed reload is reported at once, the old worker serves, and the next reload succeeds', async () => {
   const { socket, configPath, text } = await startHaproxy()
   const look = () => showProcesses(socket, systemClock)
   const { workerPid: first } = await look()
@@ -56,9 +54,7 @@ test('a failed reload is reported at once, the old worker serves, and the next r
   expect((await look()).workerPid).toBe(second)
 })
 
-test('an ended worker is reported at once, also if HAProxy keeps the connection open', {
-  tags: 'system',
-}, async () => {
+test('an ended worker is reported at once, also if HAProxy keeps the connection open', async () => {
   const { socket } = await startHaproxy()
   const answer = await askMaster(socket, '@!99999999 show stat', {
     timeoutMs: 5_000,

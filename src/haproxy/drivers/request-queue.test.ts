@@ -1,4 +1,3 @@
-// @module-tag system
 import { readdirSync, statSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { Agent, createServer, request, type ServerResponse } from 'node:http'

@@ -86,9 +86,7 @@ async function isAccepted(path: string, text: string): Promise<boolean> {
   })
 }
 
-test('HAProxy accepts every file that has the same structure as an accepted file', {
-  tags: 'system',
-}, async () => {
+test('HAProxy accepts every file that has the same structure as an accepted file', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'same-'))
   const path = join(directory, 'haproxy.cfg')
   let same = 0

@@ -1,4 +1,3 @@
-// @module-tag system
 import { afterEach, expect, test } from 'vitest'
 import { poolsOf } from '../../../test/support/balancer-settings.ts'
 import { endAll, get, rig, web } from '../../../test/support/index.ts'
