@@ -44,7 +44,7 @@ test('no request is lost when balancer.config changes, the state directory is lo
     await untilReady(lb, names)
     await eventually(
       () => poolOf(lb),
-      servers => servers.every(server => server.reason === 'announced ready'),
+      servers => servers.every(server => server.why?.code === 'announced'),
     )
     const found = await eventually(
       async () => (await lb.status()).balancer?.haproxy,

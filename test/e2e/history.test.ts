@@ -134,7 +134,8 @@ test.concurrent.for(['slots', "a template of one's own"])(
       () => poolOf(second),
       servers =>
         servers.some(
-          ({ name, state, reason }) => name === 'web-3' && state === 'drain' && !/found/.test(reason),
+          ({ name, state, why }) =>
+            name === 'web-3' && state === 'drain' && why?.code !== 'unclaimed-unjoined',
         ),
     )
     expect(await poolsNow(second)).toEqual(had)
@@ -152,7 +153,7 @@ test.concurrent('the journal records the death of a service, an orderly end and 
     records =>
       records.some(
         record =>
-          record.kind === 'service' && record.after === 'backoff' && record.reason === 'exit status 3',
+          record.kind === 'service' && record.after === 'backoff' && record.why?.['status'] === 3,
       ),
   )
   await tier.signal('a', 'TERM')

@@ -120,7 +120,9 @@ test.concurrent('max_connections and watch change with apply, and change back wi
     })
   set({ max_connections: 700, watch: true })
   expect((await muster(balancer, 'plan')).stdout).toContain('because global: maxconn')
-  expect((await muster(balancer, 'apply')).stdout).toContain('applied by a hitless reload')
+  expect(JSON.parse((await muster(balancer, 'apply', '-o', 'json')).stdout).receipt.method).toBe(
+    'reload',
+  )
   expect(maxconn()).toBe('700')
   expect((await muster(balancer, 'plan')).stdout).toContain('HAProxy already has this configuration')
   await eventually(
@@ -149,12 +151,16 @@ test.concurrent('a service that does not become ready restarts at once when its 
     })
     await tier.signal('solo', 'HUP')
   }
-  const isStuck = (reason: string | undefined) =>
-    reason?.startsWith('the readiness check fails') === true
   await withPort('3999', { ready: { http: '/', timeout: '10m' } })
-  const stuck = await eventually(service, found => found?.state === 'starting' && isStuck(found.reason))
+  const stuck = await eventually(
+    service,
+    found => found?.state === 'starting' && found.why?.code === 'probe-failed',
+  )
   await withPort('3998')
-  const again = await eventually(service, found => found?.pid !== stuck?.pid && isStuck(found?.reason))
+  const again = await eventually(
+    service,
+    found => found?.pid !== stuck?.pid && found?.why?.code === 'probe-failed',
+  )
   await withPort('3000')
   const mended = await eventually(service, found => found?.state === 'ready')
   expect(mended?.pid).not.toBe(again?.pid)

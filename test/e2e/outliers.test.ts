@@ -58,8 +58,8 @@ async function untilReplaced(lb: TierAgent, url: string, count: number): Promise
 const detectionsOf = async (lb: TierAgent) => (await lb.status()).balancer?.detections?.join() ?? ''
 
 test.concurrent.each([
-  ['block', 'accepts requests and answers none', 'it hung', {}],
-  ['break', 'answers with errors', 'it answered with errors', { scale: 2 }],
+  ['block', 'accepts requests and answers none', 'hung', {}],
+  ['break', 'answers with errors', 'failing', { scale: 2 }],
 ])('a server that got /%s is ejected, named and replaced', async (path, fault, cause, more) => {
   await using tier = await Tier.open()
   const lb = startBalancer(tier)
@@ -73,7 +73,7 @@ test.concurrent.each([
   const services = (await Promise.all(hosts.map(host => host.status()))).flatMap(
     ({ services }) => services,
   )
-  expect(services.map(({ reason }) => reason).join()).toContain(`because ${cause}`)
+  expect(services.map(({ why }) => why?.['cause']?.code)).toContain(cause)
 })
 
 test.concurrent('the only server of a site stays in traffic while it hangs, and is replaced after timeouts.server', async () => {

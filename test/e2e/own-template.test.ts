@@ -85,11 +85,11 @@ test('a server without a check is out soon after its host dies, and stays while 
     () => askMany(tier.site),
     answers => answers.join() === 'web-3,web-4',
   )
-  const reasons = new Map((await poolOf(lb)).map(({ name, reason }) => [name, reason]))
-  expect(reasons.get('web-2')).toContain('it does not answer this balancer')
+  const reasons = new Map((await poolOf(lb)).map(({ name, why }) => [name, why?.code]))
+  expect(reasons.get('web-2')).toBe('failed-silent')
   await eventually(
-    async () => (await poolOf(lb)).find(({ name }) => name === 'web-3')?.reason,
-    reason => reason?.includes('it answers this balancer') === true,
+    async () => (await poolOf(lb)).find(({ name }) => name === 'web-3')?.why?.code,
+    code => code === 'failed-answers',
   )
   await tier.signal('web-3-web', 'KILL')
   await tier.signal('web-4-web', 'KILL')

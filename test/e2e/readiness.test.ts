@@ -69,8 +69,8 @@ test.concurrent('a slow start names ready.timeout, and does not quote what the s
     () => agent.status(),
     status => status.services[0]?.state === 'backoff',
   )
-  expect(services[0]?.reason).toContain('raise `ready.timeout`')
-  expect(services[0]?.reason).not.toContain('shutting down')
+  expect(services[0]?.why).toMatchObject({ code: 'ready-timeout', also: { code: 'ready-more-time' } })
+  expect(JSON.stringify(services[0]?.why)).not.toContain('shutting down')
 })
 
 test.concurrent('an application that listens on another address, such as localhost, is told so, before the time for the start is over', async () => {

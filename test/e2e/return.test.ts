@@ -34,7 +34,7 @@ test('a balancer that left and restarts without a join list has its whole pool b
   await untilReady(next, NAMES)
   for (const name of NAMES) await load.untilServed(name)
   expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
-  for (const { reason } of await poolOf(next)) expect(reason).toBe('announced ready')
+  for (const { why } of await poolOf(next)) expect(why?.code).toBe('announced')
 })
 
 function listens(host: string, port: number): Promise<boolean> {

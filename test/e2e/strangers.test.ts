@@ -10,12 +10,12 @@ import { apiRequest } from '../../src/api/index.ts'
 
 const QUICK = { profile: 'local', encrypt: randomBytes(32).toString('base64') }
 
-const untilServer = (balancer: TierAgent, name: string, reason: string) =>
+const untilServer = (balancer: TierAgent, name: string, code: string) =>
   eventually(
     () => poolOf(balancer),
     servers =>
       servers.some(
-        server => server.name === name && server.state === 'maint' && server.reason.includes(reason),
+        server => server.name === name && server.state === 'maint' && server.why?.code === code,
       ),
   )
 
@@ -35,7 +35,7 @@ test.concurrent('a server of a failed member stays out after a break, until an o
   await tier.signal('web-2', 'KILL')
   await tier.signal('web-2-web', 'KILL')
   await app.exited
-  await untilServer(balancer, 'web-2', 'another program may have its address')
+  await untilServer(balancer, 'web-2', 'failed-down')
   tier.web('stranger', 2)
   await eventually(
     () => fetch(`http://${tier.ip(2)}:3000/`),
@@ -45,7 +45,7 @@ test.concurrent('a server of a failed member stays out after a break, until an o
   await apiRequest(balancer.socket, 'DELETE /v1/drain', { server: 'web-2' })
   await untilReady(balancer, ['web-2'])
   await tier.signal('stranger-web', 'KILL')
-  await untilServer(balancer, 'web-2', 'another program may have its address')
+  await untilServer(balancer, 'web-2', 'failed-down')
   tier.web('again', 2)
   tier.startAgain('web-2', 2)
   await untilReady(balancer, ['web-2'])
@@ -64,7 +64,7 @@ test.concurrent("a container's server goes with its agent, although its checks n
   await untilReady(balancer, ['web-2', 'web-3'])
   await tier.signal('web-2', 'KILL')
   await tier.signal('web-3', 'STOP') // silent, as behind a cut cable
-  await untilServer(balancer, 'web-2', 'its container has ended')
+  await untilServer(balancer, 'web-2', 'container-gone')
   await eventually(
     () => balancer.status(),
     ({ members }) => members.failed === 2,

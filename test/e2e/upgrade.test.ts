@@ -81,7 +81,7 @@ async function untilBack(agents: readonly TierAgent[], before: readonly number[]
   await untilReady(lb, NAMES)
   await eventually(
     () => poolOf(lb),
-    servers => servers.every(server => server.reason === 'announced ready'),
+    servers => servers.every(server => server.why?.code === 'announced'),
   )
 }
 
