@@ -37,11 +37,11 @@ export class Components {
   }
 
   /** Lets the API answer. Call it when the last component with `api` has been added. */
-  openApi({ node, peers: { requestFrom } }: { readonly node: string; readonly peers: Peers }): void {
+  openApi({ node, peers: { ask } }: { readonly node: string; readonly peers: Peers }): void {
     const handlers: Partial<Handlers> = Object.assign({}, ...this.#all.map(({ api }) => api))
     const endpoints = this.#all.flatMap(({ api = {} }) => Object.keys(api))
     assert(endpoints.length === Object.keys(handlers).length, 'two components handle the same request')
-    this.#backend = { node, requestFrom, handlers }
+    this.#backend = { node, ask, handlers }
   }
 
   /** Returns the handlers of all components. Undefined while the agent starts. */

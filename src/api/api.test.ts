@@ -79,8 +79,8 @@ const HANDLERS: Partial<Handlers> = {
 }
 
 function backendWith(handlers: Partial<Handlers> = {}): ApiBackend {
-  const requestFrom = () => Promise.reject(new Error('not here'))
-  return { node: 'lb', requestFrom, handlers: { ...HANDLERS, ...handlers } }
+  const ask = () => Promise.reject(new Error('not here'))
+  return { node: 'lb', ask, handlers: { ...HANDLERS, ...handlers } }
 }
 
 function serve(handlers?: Partial<Handlers>): Promise<AsyncDisposable> {

@@ -53,15 +53,26 @@ export type Handlers = {
   ) => ResultOf<E> | Promise<ResultOf<E>>
 }
 
+export interface AskOptions {
+  /** The time for the whole answer of one node. Default: 9 s. */
+  readonly timeoutMs?: number | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+/** Sends a request to a node's agent, and returns its checked answer. */
+export type AskPeer = <E extends PeerEndpoint>(
+  node: string,
+  endpoint: E,
+  request: RequestOf<E>,
+  options?: AskOptions,
+) => Promise<AnswerOf<E>>
+
 /** The things that the servers need of an agent that has started. */
 export interface ApiBackend {
   /** The name of this node. */
   readonly node: string
-  /**
-   * Sends a request to another node's agent.
-   * @throws NotFoundError, RefusedError, PeerUnreachableError
-   */
-  readonly requestFrom: (node: string, request: RawRequest) => Promise<RawAnswer>
+  /** Answers the requests with the parameter `node`. */
+  readonly ask: AskPeer
   /** A route without a handler is answered with the status 404. */
   readonly handlers: Partial<Handlers>
 }

@@ -10,6 +10,8 @@ export { apiRequest, rpcSocketOf } from './drivers/client.ts'
 export type {
   AnswerOf,
   ApiBackend,
+  AskOptions,
+  AskPeer,
   ClientRequestOf,
   Endpoint,
   EndpointFor,

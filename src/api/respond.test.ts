@@ -79,28 +79,3 @@ test("the name of a key's user is one short line", async () => {
     user: `a${'b'.repeat(63)}`,
   })
 })
-
-test("another agent's answer reaches a deploy only if it is valid, and without unknown fields", async () => {
-  const passedOn = (body: object) => {
-    const request = {
-      method: 'GET',
-      path: '/v1/rollout',
-      query: new URLSearchParams('service=web&node=web-2'),
-      readBody: async () => ({}),
-    }
-    const backend = { node: 'lb', handlers: {}, requestFrom: async () => ({ status: 200, body }) }
-    return respond(routeOf('GET /v1/rollout') ?? expect.unreachable(), request, backend, silentLog)
-  }
-  const good = {
-    service: 'web',
-    state: 'done',
-    sentence: 'ready',
-    why: { code: 'rollout-done' },
-    output: [],
-  }
-  expect(await passedOn({ ...good, node: 'web-3' })).toEqual({ status: 200, body: good })
-  expect(await passedOn({ ...good, sentence: { toString: 1 } })).toEqual({
-    status: 500,
-    body: { error: 'the agent of web-2 has sent an invalid answer' },
-  })
-})

@@ -1,7 +1,7 @@
 import type * as z from 'zod'
-import { type Log, messageOf, MusterError } from '../base/index.ts'
-import type { AddressList, ErrorAnswer } from './answers/index.ts'
-import type { ApiBackend, RawAnswer, RawRequest, Sender } from './endpoints.ts'
+import { hideSecretsInJson, type Log, messageOf, MusterError } from '../base/index.ts'
+import type { ErrorAnswer } from './answers/index.ts'
+import type { ApiBackend, PeerEndpoint, RawAnswer, RawRequest, Sender } from './endpoints.ts'
 import { ApiResponseError, errorOfStatus, NotFoundError, RefusedError } from './errors.ts'
 import type { Route } from './route.ts'
 
@@ -46,8 +46,9 @@ export async function respond(
   if (backend === undefined) return errorAnswer(503, 'the agent is starting; ask again in a moment')
   try {
     const node = request.query.get('node') || backend.node
-    if (node !== backend.node) return await passOn(route, request, node, backend)
-    return { status: 200, body: await handle(route, request, backend) }
+    const body =
+      node === backend.node ? handle(route, request, backend) : passOn(route, request, node, backend)
+    return { status: 200, body: await body }
   } catch (error) {
     const status = statusOf(error)
     if (status === undefined)
@@ -69,18 +70,14 @@ export async function respondToSelf(
   const [path = '', search] = url.split('?', 2)
   const request = { method, path, query: new URLSearchParams(search), readBody: async () => body }
   const answer = await respond(route, request, backend, log)
-  if (answer.status === 200) return answer.body
+  if (answer.status === 200) return JSON.parse(jsonOf(answer.body, route)) as unknown
   throw errorOfStatus(answer.status, (answer.body as ErrorAnswer).error)
 }
 
-/**
- * Returns the addresses in the answer of another agent.
- * @throws ApiResponseError if that agent has failed, or its answer is invalid
- */
-export async function addressesIn({ status, body }: RawAnswer, node: string): Promise<AddressList> {
-  const { data } = (await import('./answers/addresses.ts')).AddressList.safeParse(body)
-  if (data !== undefined) return data
-  throw new ApiResponseError(502, `the agent of ${node} has sent no valid answer (status ${status})`)
+/** Returns an answer as JSON. Secrets are hidden, unless the route says otherwise. */
+export function jsonOf(body: unknown, route: Route | undefined): string {
+  const json = JSON.stringify(body)
+  return route?.showsSecrets ? json : hideSecretsInJson(json)
 }
 
 export function errorAnswer(status: number, error: string): RawAnswer {
@@ -88,7 +85,7 @@ export function errorAnswer(status: number, error: string): RawAnswer {
 }
 
 async function handle(route: Route, request: Received, backend: ApiBackend): Promise<unknown> {
-  const { method, path, query, ip } = request
+  const { method, path, ip } = request
   const handlers = backend.handlers as Readonly<Record<string, Handler | undefined>>
   const handler = handlers[`${method} ${path}`]
   if (handler === undefined)
@@ -97,36 +94,24 @@ async function handle(route: Route, request: Received, backend: ApiBackend): Pro
         ? `${backend.node} is not a balancer; ask a balancer`
         : `${backend.node} does not run the part that answers ${path}`,
     )
-  // `get` takes the first of several values, as the audit does.
-  const given = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
-  const params = route.query && parse(route.query, given, [])
-  const body = route.body && { body: parse(route.body, await request.readBody(), ['body']) }
-  return await handler({ ...params, ...body }, { ip })
+  return await handler(await readRequest(route, request), { ip })
 }
 
-/** The other agent checks the parameters and the body. */
 async function passOn(route: Route, request: Received, node: string, backend: ApiBackend) {
   const { method, path } = request
   if (!route.rights.includes('ring'))
     throw new ApiResponseError(400, `node: ${path} works only on this node`)
-  const query = new URLSearchParams(request.query)
-  query.delete('node')
-  const body = route.body && (await request.readBody())
-  const answer = await backend.requestFrom(node, { method, path: `${path}?${query.toString()}`, body })
-  return answer.status === 200 ? await checkedForCommand(route, answer, node) : answer
+  const endpoint = `${method} ${path}` as PeerEndpoint
+  return await backend.ask(node, endpoint, await readRequest(route, request))
 }
 
-/** Deploys and moves act on the answers of other agents. So each must fit its schema, and has no other fields. */
-async function checkedForCommand(route: Route, answer: RawAnswer, node: string): Promise<RawAnswer> {
-  const schemas: Partial<Record<Route['answer'], z.ZodType>> = {
-    ...(await import('./answers/deploy.ts')),
-    ...(await import('./answers/addresses.ts')),
-  }
-  const result = schemas[route.answer]?.safeParse(answer.body)
-  if (result === undefined) return answer
-  return result.success
-    ? { status: 200, body: result.data }
-    : errorAnswer(500, `the agent of ${node} has sent an invalid answer`)
+/** Returns the checked parameters and body. @throws ApiResponseError */
+async function readRequest(route: Route, { query, readBody }: Received): Promise<object> {
+  // `get` takes the first of several values, as the audit does.
+  const given = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
+  const params = route.query && parse(route.query, given, [])
+  const body = route.body && { body: parse(route.body, await readBody(), ['body']) }
+  return { ...params, ...body }
 }
 
 /** @throws ApiResponseError, whose message names the first invalid parameter or field */

@@ -30,6 +30,8 @@ export interface Route {
   readonly answerBytesMax?: number
   /** Default: JSON. `metrics`: Prometheus's text. `events`: server-sent events, each of which is an `answer`. */
   readonly format?: 'metrics' | 'events'
+  /** A repeated request does no harm, as with each GET. Then agents send it on a connection that stays open. */
+  readonly isIdempotent?: true
   /** Other nodes have no handler for the route, and say that they are not a balancer. */
   readonly isForBalancers?: true
   /** No secrets are hidden in the answer: others have written its texts, or need its keys. */

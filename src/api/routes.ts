@@ -452,6 +452,7 @@ export const ROUTES = {
       })
       .refine(({ done, total }) => done <= total, { path: ['done'], error: 'at most total' }),
     answer: 'DeployNoted',
+    isIdempotent: true,
   },
   'DELETE /v1/deploy': {
     summary: 'Stops the deploys of a service. The current hosts finish, and no other host begins.',

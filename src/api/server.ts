@@ -6,16 +6,15 @@ export { checkAnswer } from './check-answer.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {
+  ASK_TIMEOUT_MS,
   askPeer,
-  keepConnections,
   openPeerStream,
   PeerClient,
-  type RepeatedRequest,
   type RingKeys,
   startPeerApi,
 } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'
 export { metricsText } from './metrics.ts'
-export { addressesIn, respondToSelf } from './respond.ts'
+export { respondToSelf } from './respond.ts'
 export type { Route } from './route.ts'
 export { ROUTES } from './routes.ts'

@@ -8,8 +8,9 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import * as z from 'zod'
 import { Scope, silentLog, systemClock } from '../base/index.ts'
-import type { ApiBackend, AuditRecord, RawRequest, Role } from './index.ts'
+import type { ApiBackend, AskPeer, AuditRecord, RawRequest, Role } from './index.ts'
 import { answerOf } from './drivers/answer.ts'
+import { toRawRequest } from './raw-request.ts'
 import type { Route } from './route.ts'
 import { routeOf, ROUTES } from './routes.ts'
 import { askPeer, KeyedApi, Keys, startApi, startPeerApi } from './server.ts'
@@ -32,8 +33,9 @@ function backendOf(node: string): ApiBackend {
   const handlers = Object.fromEntries(
     Object.keys(ROUTES).map(endpoint => [endpoint, handlerOf(endpoint)]),
   )
-  const requestFrom = (name: string, raw: RawRequest) => askPeer(name, peer, { keys: [RING_KEY] }, raw)
-  return { node, requestFrom, handlers }
+  const ask: AskPeer = async (name, endpoint, given) =>
+    (await askPeer(name, peer, { keys: [RING_KEY] }, toRawRequest(endpoint, given))).body as never
+  return { node, ask, handlers }
 }
 
 beforeAll(async () => {

@@ -124,9 +124,9 @@ test('wrong usage gives exit status 2, a missing agent 3, and other errors 1', (
   ).toEqual([2, 3, 1])
 })
 
-/** Returns the agent of web-1. `routes` has its handlers, whose answers need not be complete, and `requestFrom`. */
+/** Returns the agent of web-1. `routes` has its handlers, whose answers need not be complete. */
 function backendOf(routes: object): ApiBackend {
-  return { node: 'web-1', requestFrom: expect.unreachable, handlers: routes, ...routes }
+  return { node: 'web-1', ask: expect.unreachable, handlers: routes, ...routes }
 }
 
 test('commands wait for an agent that is starting', async () => {

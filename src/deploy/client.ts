@@ -1,15 +1,20 @@
 /**
- * Starts a release or waits for a restart on one host, through the agent's API. A deploy does this for
+ * Starts a release or waits for a restart on one host. A deploy does this for
  * each host, and `muster restart` and `muster apply` for one. This file loads nothing but the API's
  * client, so commands import it directly.
  */
 import {
   AgentUnreachableError,
+  type AnswerOf,
   apiRequest,
   ApiResponseError,
   type DeployReport,
+  type EndpointFor,
+  type PeerEndpoint,
+  PeerUnreachableError,
   type ReleaseEvent,
   type ReleaseReport,
+  type RequestOf,
   type RolloutOutcome,
   type RolloutReport,
 } from '../api/index.ts'
@@ -17,12 +22,23 @@ import { type Clock, messageOf, sleep } from '../base/index.ts'
 
 /** A service on one host. */
 export interface Target {
-  /** The socket of this host's agent, which passes requests on. */
-  readonly socket: string
   readonly clock: Clock
   readonly service: string
-  /** Another host. Default: this one. */
-  readonly node?: string | undefined
+  /** Sends a request to the agent of that host. */
+  readonly ask: <E extends PeerEndpoint & EndpointFor<'socket'>>(
+    endpoint: E,
+    request: RequestOf<E>,
+    signal?: AbortSignal,
+  ) => Promise<AnswerOf<E>>
+}
+
+/**
+ * Lets a command reach a host through the socket of its own agent.
+ * @param node default: the agent's own host
+ */
+export function askThrough(socket: string, node: string | undefined): Target['ask'] {
+  return (endpoint, request, signal) =>
+    apiRequest(socket, endpoint, ...([{ ...(request as object), node }, signal] as never))
 }
 
 /** Maximum time without an answer of an agent, or in one of the states in `WAITING`. */
@@ -61,12 +77,9 @@ export async function waitForRollout(
   }
 }
 
-async function rolloutOrSilence(
-  { socket, service, node }: Target,
-  signal: AbortSignal,
-): Promise<RolloutReport> {
+async function rolloutOrSilence({ ask, service }: Target, signal: AbortSignal): Promise<RolloutReport> {
   try {
-    return await apiRequest(socket, 'GET /v1/rollout', { service, node }, signal)
+    return await ask('GET /v1/rollout', { service }, signal)
   } catch (failure) {
     if (!signal.aborted && !isSilence(failure)) throw failure
     const sentence = messageOf(failure)
@@ -75,9 +88,8 @@ async function rolloutOrSilence(
 }
 
 interface ReleaseOptions {
-  readonly user: string
-  /** `files`: with the configuration that `apply` would put in force. Only on this host. */
-  readonly from: 'in-force' | 'files'
+  /** Starts the command, and returns the id of its run. */
+  readonly begin: () => Promise<{ readonly id: string }>
   /** Stops the command. */
   readonly interrupt: AbortSignal
   /** Ends the wait, and lets the command run. */
@@ -94,12 +106,9 @@ export async function runRelease(
   target: Target,
   options: ReleaseOptions,
 ): Promise<'done' | 'failed' | 'unknown'> {
-  const { socket, service, node } = target
-  const { user, signal, onEvent } = options
-  const { id } =
-    options.from === 'files'
-      ? await apiRequest(socket, 'POST /v1/planned-release', { service, user }, signal)
-      : await apiRequest(socket, 'POST /v1/release', { service, user, node }, signal)
+  const { service } = target
+  const { begin, onEvent } = options
+  const { id } = await begin()
   onEvent({ code: 'release-begun' })
   try {
     const report = await followRelease(target, id, options)
@@ -114,7 +123,7 @@ export async function runRelease(
 }
 
 async function followRelease(
-  { socket, clock, node }: Target,
+  { ask, clock }: Target,
   id: string,
   { interrupt, signal, onEvent }: ReleaseOptions,
 ): Promise<ReleaseReport> {
@@ -124,11 +133,11 @@ async function followRelease(
   for (; ; await sleep(clock, RELEASE_POLL_MS, signal)) {
     try {
       if (interrupt.aborted && !isStopped) {
-        await apiRequest(socket, 'DELETE /v1/release', { id, node }, signal)
+        await ask('DELETE /v1/release', { id }, signal)
         isStopped = true
         onEvent({ code: 'release-stopping' })
       }
-      const report = await apiRequest(socket, 'GET /v1/release', { id, node, after }, signal)
+      const report = await ask('GET /v1/release', { id, after }, signal)
       const { lines, count } = report
       if (count > after)
         onEvent({ code: 'release-output', missing: count - after - lines.length, lines })
@@ -143,7 +152,7 @@ async function followRelease(
 
 /** True if the agent, or that of the other host, does not answer or is starting. */
 export function isSilence(failure: unknown): boolean {
-  if (failure instanceof AgentUnreachableError) return true
+  if (failure instanceof AgentUnreachableError || failure instanceof PeerUnreachableError) return true
   return failure instanceof ApiResponseError && (failure.status === 502 || failure.status === 503)
 }
 

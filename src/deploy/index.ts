@@ -4,11 +4,12 @@
  * which commands follow. If the agent ends, the history says how far the deploy came.
  *
  * On the host that runs the deploy: `jobs.ts` starts it, `plan.ts` decides the steps, `run.ts` carries them
- * out, and `progress.ts` tells the balancers. There, `reported-deploys.ts` shows it and takes a stop.
+ * out through the interface in `hosts.ts`, and `progress.ts` tells the balancers. There, `reported-deploys.ts` shows it and takes a stop.
  * On each host of the service: `releases.ts` runs the command `release`, and `rollout.ts` tells how far
  * a restart is. With `scale`, `scaled-restarts.ts` gets the image and notes the host's version.
  */
 export { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
+export type { Hosts } from './hosts.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'
 export { rolloutOf } from './rollout.ts'
 export { ScaledRestarts } from './scaled-restarts.ts'

@@ -1,5 +1,4 @@
 import {
-  apiRequest,
   type DeployBegun,
   type DeployReport,
   NotFoundError,
@@ -7,7 +6,8 @@ import {
   type RequestOf,
 } from '../api/index.ts'
 import { type Clock, type Log, messageOf, type StateFile } from '../base/index.ts'
-import { branchOf, type DeployPlan, type DeployRequest, observeRing, planDeploy } from './plan.ts'
+import type { Hosts } from './hosts.ts'
+import { type DeployPlan, type DeployRequest, observeRing, planDeploy } from './plan.ts'
 import { progressOf, ProgressReporter } from './progress.ts'
 import { DeployRecord, type DeployState } from './record.ts'
 import type { ReportedDeploys } from './reported-deploys.ts'
@@ -15,8 +15,7 @@ import { DeployRun } from './run.ts'
 
 interface JobsDeps {
   readonly node: string
-  /** The agent's own API. A deploy is a client of it, and so can do only what a command can do. */
-  readonly socket: string
+  readonly hosts: Hosts
   readonly clock: Clock
   readonly log: Log
   readonly reported: ReportedDeploys
@@ -162,7 +161,7 @@ export class DeployJobs {
 
   async #plan(request: DeployRequest): Promise<DeployPlan> {
     const { signal } = this.#agentStop
-    const ring = await observeRing(this.#deps.socket, request.service, branchOf(signal)).finally(() => {
+    const ring = await observeRing(this.#deps.hosts, request.service, signal).finally(() => {
       if (signal.aborted) throw new RefusedError('this agent is stopping')
     })
     return planDeploy(request, ring, this.#deps.clock.wallMs())
@@ -170,28 +169,25 @@ export class DeployJobs {
 
   /** Looks for a deploy that another host runs. A host that does not answer counts as running none. */
   async #findElsewhere(service: string): Promise<DeployBegun | undefined> {
-    const { socket, node: rival } = this.#deps
-    const { members } = await apiRequest(socket, 'GET /v1/members')
-    const others = members.filter(({ name, status }) => status === 'alive' && name !== rival)
-    const found = await Promise.all(
-      others.map(async ({ name: node }) => {
-        const signal = branchOf(this.#agentStop.signal)
-        const asking = apiRequest(socket, 'GET /v1/deploy', { service, node, rival }, signal)
-        const deploy = await asking.catch(() => undefined)
-        return deploy === undefined || deploy.end !== undefined ? [] : [{ id: deploy.id, node }]
-      }),
-    )
-    return found.flat()[0]
+    const { hosts, node: rival } = this.#deps
+    const { signal } = this.#agentStop
+    const others = hosts
+      .members()
+      .flatMap(({ name, status }) => (status === 'alive' && name !== rival ? name : []))
+    const { answers } = await hosts.askEach(others, 'GET /v1/deploy', { service, rival }, { signal })
+    const found = [...answers].find(([, { end }]) => end === undefined)
+    return found && { id: found[1].id, node: found[0] }
   }
 
   async #run(request: DeployRequest, plan: DeployPlan, interrupt: AbortSignal): Promise<void> {
-    const { socket, clock } = this.#deps
+    const { hosts, clock, log } = this.#deps
     const record = this.#addRecord(firstStateOf(request, plan, clock))
     record.add({ code: 'planned', hosts: plan.hosts })
     using reporter = new ProgressReporter(plan.balancers, this.#deps)
     await new DeployRun(plan, {
-      socket,
+      hosts,
       clock,
+      log,
       record,
       reporter,
       save: () => this.#save(),

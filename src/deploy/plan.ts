@@ -1,13 +1,8 @@
-import {
-  type AgentStatus,
-  apiRequest,
-  type MemberReport,
-  NotFoundError,
-  type RequestOf,
-} from '../api/index.ts'
+import { type AgentStatus, NotFoundError, type RequestOf } from '../api/index.ts'
 import { isBalancer, poolsIn, sharesIn } from '../cluster/index.ts'
 import { joinNames } from '../messages/index.ts'
 import { highestDeploy, type Share, spreadOf } from '../placement/index.ts'
+import type { Hosts, Member } from './hosts.ts'
 
 /** An operator's wish to give a service its new version on all hosts. */
 export type DeployRequest = RequestOf<'POST /v1/deploy'>
@@ -46,7 +41,7 @@ export interface LostHost {
 }
 
 interface ObservedRing {
-  readonly members: readonly MemberReport[]
+  readonly members: readonly Member[]
   /** For each alive member that has answered, by its name. */
   readonly statuses: ReadonlyMap<string, Pick<AgentStatus, 'services' | 'templates' | 'balancer'>>
 }
@@ -59,28 +54,20 @@ const WATCH_MS = 10_000
  * @throws the error of an agent that does not answer, and has a pool or a share of the service
  */
 export async function observeRing(
-  socket: string,
+  hosts: Hosts,
   service: string,
   signal: AbortSignal,
 ): Promise<ObservedRing> {
-  const { members } = await apiRequest(socket, 'GET /v1/members', {}, signal)
-  const statuses = new Map<string, AgentStatus>()
+  const members = hosts.members()
   const alive = members.filter(({ status }) => status === 'alive')
-  await Promise.all(
-    alive.map(async ({ name: node, tags }) => {
-      try {
-        statuses.set(node, await apiRequest(socket, 'GET /v1/status', { node }, branchOf(signal)))
-      } catch (failure) {
-        if (poolsIn(tags).length > 0 || sharesIn(tags).has(service)) throw failure
-      }
-    }),
-  )
-  return { members, statuses }
-}
-
-/** Returns a signal for one of many requests, because Node warns if a signal has more than ten listeners. */
-export function branchOf(signal: AbortSignal): AbortSignal {
-  return AbortSignal.any([signal])
+  const names = alive.map(({ name }) => name)
+  const { answers, failures } = await hosts.askEach(names, 'GET /v1/status', {}, { signal })
+  for (const { name, tags } of alive) {
+    const failure = failures.get(name)
+    if (failure !== undefined && (poolsIn(tags).length > 0 || sharesIn(tags).has(service)))
+      throw failure
+  }
+  return { members, statuses: answers }
 }
 
 /** Plans a deploy. Changes nothing. @throws NotFoundError if no host runs the service */
@@ -123,10 +110,7 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing, wallMs: n
 }
 
 /** Tells which host should take a replica from another one, and whether replicas start or stop now. */
-export function spreadAmong(
-  service: string,
-  members: readonly MemberReport[],
-): ReturnType<typeof spreadOf> {
+export function spreadAmong(service: string, members: readonly Member[]): ReturnType<typeof spreadOf> {
   const alive = members.filter(({ status }) => status === 'alive')
   return spreadOf(
     service,
@@ -143,7 +127,7 @@ function lastCanaryHost(shares: ReadonlyMap<string, Share>): string | undefined 
 }
 
 /** Returns the shares of a service by their host. */
-function sharesOf(service: string, members: readonly MemberReport[]): Map<string, Share> {
+function sharesOf(service: string, members: readonly Member[]): Map<string, Share> {
   return new Map(
     members.flatMap(({ name, tags }) => {
       const share = sharesIn(tags).get(service)

@@ -1,15 +1,16 @@
 /** Tells the balancers how far a deploy is. People see it there, and can stop it. */
-import { apiRequest } from '../api/index.ts'
-import { type Clock, sleep } from '../base/index.ts'
+import { setMaxListeners } from 'node:events'
+import { type Clock, type Log, messageOf, sleep } from '../base/index.ts'
 import { joinNames } from '../messages/index.ts'
 import { skipsRelease } from './client.ts'
-import { branchOf } from './plan.ts'
+import type { Hosts } from './hosts.ts'
 import type { DeployState } from './record.ts'
 import type { DeployProgress, ReportedDeploys } from './reported-deploys.ts'
 
 interface ProgressDeps {
   readonly node: string
-  readonly socket: string
+  readonly hosts: Pick<Hosts, 'ask'>
+  readonly log: Log
   readonly clock: Clock
   /** This agent is told directly. So its history has the deploy, and a stop needs no balancer. */
   readonly reported: ReportedDeploys
@@ -34,6 +35,7 @@ export class ProgressReporter implements Disposable {
 
   constructor(balancers: readonly string[], deps: ProgressDeps) {
     this.#deps = deps
+    setMaxListeners(0, this.#ended.signal) // each balancer has a request and a pause
     this.#nodes = [...new Set([deps.node, ...balancers])]
     for (const node of this.#nodes) void this.#repeat(node)
   }
@@ -64,23 +66,26 @@ export class ProgressReporter implements Disposable {
 
   async #send(node: string): Promise<void> {
     if (this.#progress === undefined) return
-    const { socket, reported } = this.#deps
+    const { hosts, log, reported } = this.#deps
     const progress = { ...this.#progress, stoppedBy: this.stoppedBy }
     try {
-      const signal = branchOf(this.#ended.signal)
+      const { signal } = this.#ended
       const { stoppedBy } =
         node === this.#deps.node
           ? reported.report(progress)
-          : await apiRequest(socket, 'POST /v1/deploy-progress', { ...progress, node }, signal)
+          : await hosts.ask(node, 'POST /v1/deploy-progress', progress, { signal })
       this.stoppedBy ??= stoppedBy
       this.#late.delete(node)
-    } catch {
-      // The deploy goes on without this balancer.
+    } catch (failure) {
+      log.debug(
+        { node, reason: messageOf(failure) },
+        'cannot tell a balancer how far the deploy is; it goes on',
+      )
     }
   }
 
   #pause(ms: number): Promise<void> {
-    return sleep(this.#deps.clock, ms, branchOf(this.#ended.signal)).catch(() => undefined)
+    return sleep(this.#deps.clock, ms, this.#ended.signal).catch(() => undefined)
   }
 }
 

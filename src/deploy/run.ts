@@ -1,5 +1,4 @@
 import {
-  apiRequest,
   type DeployEnd,
   type HostOutcome,
   type MissedHost,
@@ -8,19 +7,20 @@ import {
   type RestartBegun,
   type RolloutOutcome,
 } from '../api/index.ts'
-import { type Clock, messageOf, sleep } from '../base/index.ts'
+import { type Clock, type Log, messageOf, sleep } from '../base/index.ts'
 import { isSilence, PATIENCE_MS, runRelease, type Target, waitForRollout } from './client.ts'
-import { HostLoss } from './host-loss.ts'
-import { branchOf, type DeployPlan, type LostHost, spreadAmong } from './plan.ts'
+import { type HostLoss, type Hosts, watchForLoss } from './hosts.ts'
+import { type DeployPlan, type LostHost, spreadAmong } from './plan.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
 import { watchNewVersion } from './watch.ts'
 
 interface RunDeps {
-  readonly socket: string
+  readonly hosts: Hosts
   readonly clock: Clock
+  readonly log: Log
   readonly record: DeployRecord
-  readonly reporter: ProgressReporter
+  readonly reporter: Pick<ProgressReporter, 'report' | 'stoppedBy'>
   /** Saves the record for the next agent. Never rejects. */
   readonly save: () => Promise<void>
   /** Plans the same deploy for the ring as it is now. */
@@ -48,6 +48,8 @@ export class DeployRun {
   #plan: DeployPlan
   /** The hosts with `scale` that were lost during their turn. They get no second one. */
   readonly #dropped: string[] = []
+  /** The hosts that have missed a step. The log names each of them once. */
+  readonly #untold = new Set<string>()
   /** The canary has passed its watch. */
   #isProved = false
   /** False after a move has not ended in time. Then the deploy waits for no other one. */
@@ -86,9 +88,10 @@ export class DeployRun {
     if (releaseHost === undefined || this.#signal.aborted) return true
     record.update({ release: 'unknown' })
     await Promise.all([save(), reporter.report(progressOf(record.state))])
-    const release = await runRelease(this.#target(releaseHost), {
-      user: record.state.user,
-      from: 'in-force',
+    const target = this.#target(releaseHost)
+    const { service, user } = record.state
+    const release = await runRelease(target, {
+      begin: () => target.ask('POST /v1/release', { service, user }, agentStop),
       interrupt,
       signal: agentStop,
       onEvent: event => record.add(event),
@@ -118,12 +121,11 @@ export class DeployRun {
    * too few, and not the new version, gets the next turn.
    */
   async #evenOut(): Promise<void> {
-    const { socket, clock, record, reporter } = this.#deps
+    const { clock, record, reporter } = this.#deps
     const { service, hosts, unchanged } = record.state
     let last: { readonly receiver: string | undefined; readonly atMs: number } | undefined
     while (this.#evensOut && !this.#signal.aborted && reporter.stoppedBy === undefined) {
-      const ring = await apiRequest(socket, 'GET /v1/members', {}, this.#signal).catch(() => undefined)
-      const { receiver, isChanging } = spreadAmong(service, ring?.members ?? [])
+      const { receiver, isChanging } = spreadAmong(service, this.#deps.hosts.members())
       if (receiver !== undefined && unchanged.includes(receiver))
         return record.update({ unchanged: [receiver, ...unchanged.filter(node => node !== receiver)] })
       if (receiver !== undefined && hosts.some(({ node }) => node === receiver))
@@ -151,9 +153,9 @@ export class DeployRun {
   }
 
   async #deployTo(node: string, { isWatched }: { readonly isWatched: boolean }): Promise<void> {
-    const { record, agentStop } = this.#deps
+    const { hosts, record, agentStop } = this.#deps
     const target = this.#target(node)
-    using loss = this.#plan.scaledHosts.includes(node) ? await HostLoss.watch(target) : undefined
+    using loss = this.#plan.scaledHosts.includes(node) ? watchForLoss(hosts, node) : undefined
     const signal = AbortSignal.any([this.#signal, loss?.signal ?? this.#signal])
     let outcome: RolloutOutcome
     let isOnTrial = false
@@ -203,15 +205,15 @@ export class DeployRun {
     part: RequestOf<'POST /v1/restart'>['part'],
     loss: HostLoss | undefined,
   ): Promise<RestartBegun> {
-    const { socket, clock, record, agentStop } = this.#deps
+    const { hosts, clock, record, agentStop } = this.#deps
     const { service, user } = record.state
-    const request = { service, node, user, part, deploy: loss && this.#number }
+    const request = { service, user, part, deploy: loss && this.#number }
     const signal = AbortSignal.any([agentStop, loss?.signal ?? agentStop])
     const untilMs = clock.nowMs() + PATIENCE_MS
     for (let tries = 0; ; tries++) {
       signal.throwIfAborted()
       try {
-        return await apiRequest(socket, 'POST /v1/restart', request, signal)
+        return await hosts.ask(node, 'POST /v1/restart', request, { signal })
       } catch (failure) {
         const isOver = loss === undefined || this.#signal.aborted || clock.nowMs() > untilMs
         if (isOver || signal.aborted || !isSilence(failure)) throw failure
@@ -230,8 +232,14 @@ export class DeployRun {
 
   /** A host that was dead at the beginning may have come back. */
   async #addReturnedHosts(): Promise<void> {
-    const { record, planAgain } = this.#deps
-    this.#plan = await planAgain().catch(() => this.#plan)
+    const { log, record, planAgain } = this.#deps
+    this.#plan = await planAgain().catch((failure: unknown) => {
+      log.warn(
+        { service: record.state.service, reason: messageOf(failure) },
+        'cannot look for hosts that have come back during the deploy',
+      )
+      return this.#plan
+    })
     const begun = [...record.state.hosts.map(({ node }) => node), ...this.#dropped]
     record.update({ unchanged: this.#plan.hosts.filter(node => !begun.includes(node)) })
   }
@@ -255,23 +263,33 @@ export class DeployRun {
     hosts: readonly string[],
     step: RequestOf<'POST /v1/deploy-step'>['step'],
   ): Promise<boolean> {
-    const { socket, record, agentStop } = this.#deps
+    const { log, record, agentStop: signal } = this.#deps
     const request = { service: record.state.service, deploy: this.#number, step }
-    const told = hosts.map(node =>
-      apiRequest(socket, 'POST /v1/deploy-step', { ...request, node }, branchOf(agentStop)),
+    const { answers, failures } = await this.#deps.hosts.askEach(
+      hosts,
+      'POST /v1/deploy-step',
+      request,
+      { signal },
     )
-    const results = await Promise.allSettled(told)
-    return results.some(({ status }) => status === 'fulfilled')
+    for (const [host, { message: reason }] of failures) {
+      if (!this.#untold.has(host) && !signal.aborted)
+        log.warn(
+          { service: request.service, host, step, reason },
+          'cannot tell a host how far the deploy is',
+        )
+      this.#untold.add(host)
+    }
+    return answers.size > 0
   }
 
   /** Drains a host that has missed the deploy. When it comes back with its old version, it gets no requests. */
   async #keepOut({ node, pool, isServing }: LostHost, end: DeployEnd): Promise<MissedHost> {
     if (isServing || end !== 'done') return { node, isDrained: false }
-    const { socket, record, agentStop } = this.#deps
+    const { hosts, record } = this.#deps
     const { service, user } = record.state
     const reason = `it was away during muster restart ${service} --everywhere, and may have an old version`
     try {
-      await apiRequest(socket, 'POST /v1/drain', { server: node, pool, reason, user }, agentStop)
+      await hosts.drain({ server: node, pool, reason, user })
       return { node, isDrained: true }
     } catch (failure) {
       return { node, isDrained: false, problem: messageOf(failure) }
@@ -299,8 +317,10 @@ export class DeployRun {
   }
 
   #target(node: string): Target {
-    const { socket, clock, record } = this.#deps
-    return { socket, clock, service: record.state.service, node }
+    const { hosts, clock, record } = this.#deps
+    const ask: Target['ask'] = (endpoint, request, signal) =>
+      hosts.ask(node, endpoint, request, { signal })
+    return { ask, clock, service: record.state.service }
   }
 }
 

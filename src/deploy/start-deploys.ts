@@ -1,6 +1,7 @@
 import type { Handlers } from '../api/index.ts'
 import { type Clock, type Log, type Scope, StateFile } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
+import type { Hosts } from './hosts.ts'
 import { DeployJobs } from './jobs.ts'
 import { SavedDeploys } from './record.ts'
 import { Releases, type ReleasesDeps } from './releases.ts'
@@ -10,8 +11,7 @@ interface DeploysDeps extends ReleasesDeps {
   readonly clock: Clock
   readonly log: Log
   readonly journal: Pick<Journal, 'append'>
-  /** The unix socket of this agent's API. */
-  readonly socket: string
+  readonly hosts: Hosts
   /** The file that keeps how far the last deploys have come. */
   readonly path: string
 }

@@ -2,12 +2,11 @@
 import {
   type AddressList,
   type AddressMoved,
+  KeyNeededError,
   NotFoundError,
   RefusedError,
   type RequestOf,
-  toRawRequest,
 } from '../api/index.ts'
-import { addressesIn } from '../api/server.ts'
 import { messageOf } from '../base/index.ts'
 import { otherBalancers, type Peers } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
@@ -23,16 +22,12 @@ const BALANCERS_ASKED_MAX = 4
  */
 export async function askForAddresses(serf: Engine, peers: Peers): Promise<AddressList> {
   const failures: string[] = []
-  const ask = async (node: string) => {
-    const answer = await peers.requestFrom(node, toRawRequest('GET /v1/addresses'))
-    return await addressesIn(answer, node)
-  }
   const asking = otherBalancers(serf)
     .slice(0, BALANCERS_ASKED_MAX)
     .map(async node => {
-      const list = await ask(node).catch((failure: unknown) => {
+      const list = await peers.ask(node, 'GET /v1/addresses', {}).catch((failure: unknown) => {
         // Without a ring key, nobody can be asked, and nobody shares an address.
-        if (!(failure instanceof RefusedError)) failures.push(messageOf(failure))
+        if (!(failure instanceof KeyNeededError)) failures.push(messageOf(failure))
       })
       if (!list?.addresses.length) throw new NotFoundError(`${node} tells no address`)
       return list

@@ -349,6 +349,8 @@ export type Warning =
   | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
   /** Containers ask for host names, and other balancers cannot ask this agent for them. */
   | { readonly code: 'routes-without-key' }
+  /** A host has containers with labels, but this balancer's settings give labels no effect. */
+  | { readonly code: 'labels-unused'; readonly host: string }
   /** A host does not tell this balancer which containers it has. */
   | { readonly code: 'containers-untold'; readonly host: string; readonly problem: string }
   /** A server that only the template lists fails HAProxy's checks. */

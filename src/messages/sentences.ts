@@ -278,6 +278,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}; ask the engine why the replicas of ${workload} do not get ready`,
   'scale-servers-missing': ({ pool, replicas, servers, forMs, caller }) =>
     say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command; see whether the new servers start, and whether they join the pool`,
+  'labels-unused': ({ host }) =>
+    say`${host} has containers with labels, and this balancer sends them no requests. To allow that, list their host names in balancer.labels.hosts, or their pools in balancer.labels.pools`,
   'containers-untold': ({ host, problem }) =>
     say`this balancer cannot ask ${host} for its containers with labels, and uses those that it knows: ${problem}`,
   'template-server-down': ({ pool, server, address }) =>

@@ -1,24 +1,17 @@
 /** Connects the module `acme` with the cluster. */
 import { CertificateFiles, Certificates } from '../../acme/index.ts'
-import {
-  type Clock,
-  componentLog,
-  type Deps,
-  runHook,
-  type Scope,
-  withTimeout,
-} from '../../base/index.ts'
+import { componentLog, type Deps, runHook, type Scope } from '../../base/index.ts'
 import type { Balancer, BalancerSettings } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { joinEarly, otherBalancers, type Peers } from '../../cluster/index.ts'
+import { joinEarly, otherBalancers, type PeerRequests } from '../../cluster/index.ts'
 
 interface CertificatesDeps extends Deps {
   readonly serf: Engine
   readonly journal: Pick<Journal, 'append'>
-  readonly requestCertificates: Peers['requestCertificates']
+  readonly peers: PeerRequests
 }
 
 const ANSWER_MS_MAX = 5_000
@@ -43,7 +36,8 @@ export async function startCertificates(
 ): Promise<Certificates> {
   const { state_dir, cluster, acme } = config
   const wantsToJoin = cluster.join.length > 0 || cluster.discover !== undefined
-  const { serf, journal, requestCertificates, clock } = deps
+  const { serf, journal, peers, clock } = deps
+  const canShare = peers.canAsk('GET /v1/certificates')
   const stopped = new AbortController()
   scope.defer(() => stopped.abort())
   const certificates = new Certificates(acme, {
@@ -54,17 +48,13 @@ export async function startCertificates(
     balancerKey: cluster.balancer_key,
     record: record => journal.append({ kind: 'command', ...record }),
     askOthers: async () => {
-      if (requestCertificates === undefined) return { asked: [], isJoining: false }
+      if (!canShare) return { asked: [], isJoining: false }
       const names = otherBalancers(serf)
-      const askOne = async (name: string) => {
-        const ip = serf.members().find(member => member.name === name)?.ip ?? '?'
-        return {
-          name,
-          ip,
-          answer: await answerOf(() => requestCertificates(name), clock, stopped.signal),
-        }
-      }
-      return { asked: await Promise.all(names.map(askOne)), isJoining: wantsToJoin && isAlone(serf) }
+      const options = { timeoutMs: ANSWER_MS_MAX, signal: stopped.signal }
+      const { answers } = await peers.askEach(names, 'GET /v1/certificates', {}, options)
+      const ipOf = (name: string) => serf.members().find(member => member.name === name)?.ip ?? '?'
+      const asked = names.map(name => ({ name, ip: ipOf(name), answer: answers.get(name) }))
+      return { asked, isJoining: wantsToJoin && isAlone(serf) }
     },
     runCommand: (command, signal) => runHook({ command, signal, timeoutMs: HOOK_MS_MAX }, clock),
   })
@@ -76,7 +66,7 @@ export async function startCertificates(
   }
   scope.defer(serf.onChange(wakeIfBalancersChange))
   await certificates.prepare(acmeHosts(settings), acme, async () => {
-    if (requestCertificates !== undefined && wantsToJoin) await joinEarly(config, deps)
+    if (canShare && wantsToJoin) await joinEarly(config, deps)
   })
   certificates.configure(acmeHosts(settings), acme)
   return certificates
@@ -110,18 +100,4 @@ export function keepCertificates(
 
 function isAlone(serf: Engine): boolean {
   return serf.members().filter(({ status }) => status === 'alive').length < 2
-}
-
-/** @returns undefined if the agent does not answer in time */
-async function answerOf(
-  ask: () => Promise<{ readonly body: unknown }>,
-  clock: Clock,
-  signal: AbortSignal,
-): Promise<unknown> {
-  try {
-    const timeoutError = () => new Error('no answer in time')
-    return (await withTimeout(ask(), { clock, signal, timeoutMs: ANSWER_MS_MAX, timeoutError })).body
-  } catch {
-    return undefined
-  }
 }

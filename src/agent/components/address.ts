@@ -44,7 +44,12 @@ export async function shareAddresses(
       node: serf.local(),
       directory,
       haproxySocket: sockets.master, // a template may lack the other one
-      ring: { balancers: () => balancerStatesOf(serf), ask: node.peers.followAddresses, isJoining },
+      ring: {
+        balancers: () => balancerStatesOf(serf),
+        ask: (name, since, signal) =>
+          node.peers.ask(name, 'GET /v1/address-report', { since }, { timeoutMs: 1_500, signal }),
+        isJoining,
+      },
       settings: () => balancing.settings(),
       health: () => healthOf(node, balancing, isJoining()),
       learningFrom: () => stickTables?.learningFrom() ?? [],

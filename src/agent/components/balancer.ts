@@ -33,12 +33,9 @@ export async function startBalancer(
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
   const { dashboard, docker, providers } = parts
-  const { requestCertificates } = node.peers
   const generations = new Generations(join(config.state_dir, 'generations'), node)
   const inForce = config.balancer && (await generations.load(config.balancer))
-  const certificates =
-    inForce &&
-    (await startCertificates(config, inForce.settings, { ...node, requestCertificates }, scope))
+  const certificates = inForce && (await startCertificates(config, inForce.settings, node, scope))
   const balancing =
     inForce &&
     providers &&
@@ -50,7 +47,7 @@ export async function startBalancer(
   const reportDeps = {
     clock,
     serf,
-    canShare: requestCertificates !== undefined,
+    canShare: node.peers.canAsk('GET /v1/certificates'),
     stateDir: config.state_dir,
     certificates,
     balancing,

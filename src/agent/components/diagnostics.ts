@@ -45,8 +45,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   const { reporter, traffic } = (await startReport(node, parts, sources)) ?? {}
   const askForFigures = async () => {
     const query = { range: '10m' } as const
-    const deps = { ...node, requestFrom: node.peers.requestOften }
-    return await (traffic?.figures(query) ?? (await loadFigures()).askForFigures(deps, query))
+    return await (traffic?.figures(query) ?? (await loadFigures()).askForFigures(node, query))
   }
   components.add({
     api: {
@@ -111,12 +110,12 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   const traffic = new SiteTraffic({
     clock,
     serf,
-    requestFrom: peers.requestOften,
+    peers,
     metrics: balancing.metrics,
     store,
     wantsAccessLog: () => balancing.settings().access_log !== false,
   })
-  const hosts = new Hosts({ clock, serf, requestFrom: peers.requestOften })
+  const hosts = new Hosts({ clock, serf, peers })
   const reporter = new Reporter({
     sources,
     balancing,

@@ -74,7 +74,11 @@ export function followLabelRoutes(
   }: { docker: DockerProvider; configuring: Configuring; balancing: Balancing | undefined },
 ): void {
   if (balancing === undefined) return
-  const requestFrom = node.keyring && node.peers.requestFrom
+  const usesLabels = () => {
+    const { hosts, pools } = balancing.settings().labels
+    return node.config.docker.discover || hosts !== null || pools.length > 0
+  }
+  const onSettings = (listener: () => void) => balancing.onSettings(listener)
   const hasUnusedPool = () => balancing.unusedPools().length > 0
-  followRoutes(docker, { ...node, configuring, requestFrom, hasUnusedPool }, node.scope)
+  followRoutes(docker, { ...node, configuring, usesLabels, onSettings, hasUnusedPool }, node.scope)
 }

@@ -1,5 +1,6 @@
 import { join } from 'node:path'
-import { type ReportedDeploys, startDeploys } from '../../deploy/index.ts'
+import { assert } from '../../base/index.ts'
+import { type Hosts, type ReportedDeploys, startDeploys } from '../../deploy/index.ts'
 import { drainCommands, OperatorDrains } from '../../drain/index.ts'
 import type { ContainerWatcher } from '../../providers/index.ts'
 import type { Scheduler } from '../../scheduler/index.ts'
@@ -101,11 +102,21 @@ export function manageDrains(
 
 /** Lets operators deploy a new version. */
 export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys> {
-  const { config, scope, components, readConfig } = node
+  const { config, serf, peers, scope, components, readConfig } = node
+  const hosts: Hosts = {
+    ...peers,
+    members: () => serf.members(),
+    onChange: listener => serf.onChange(listener),
+    drain: async request => {
+      const drain = components.backend()?.handlers['POST /v1/drain']
+      assert(drain !== undefined, 'a deploy begins only when the API is open')
+      return await drain(request, {})
+    },
+  }
   const { handlers, reported, stop } = await startDeploys(
     {
       ...node,
-      socket: config.api.socket,
+      hosts,
       path: join(config.state_dir, 'deploys.json'),
       servicesInFiles: () => readConfig().services,
     },

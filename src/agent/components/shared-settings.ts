@@ -1,5 +1,3 @@
-import { toRawRequest } from '../../api/index.ts'
-import { withTimeout } from '../../base/index.ts'
 import { otherBalancers } from '../../cluster/index.ts'
 import { differingSettings, ownSharedSettings, readSharedSettings } from '../../config/index.ts'
 import type { Warning } from '../../messages/index.ts'
@@ -17,7 +15,7 @@ const BALANCERS_ASKED_MAX = 16
  * @returns a function that asks the other balancers, and warns of those with other settings
  */
 export function shareSettings(
-  { clock, serf, peers, components }: NodeContext,
+  { serf, peers, components }: NodeContext,
   { generations, configuring }: { generations: Generations; configuring: Configuring },
 ): () => Promise<Warning[]> {
   const { balancer } = configuring.inForce
@@ -26,12 +24,10 @@ export function shareSettings(
     ownSharedSettings(configuring.inForce, generations.current() ?? { settings: balancer })
   components.add({ api: { 'GET /v1/balancer-settings': answer } })
 
-  const ask = async (name: string) => {
-    const asked = peers.requestAsBalancer?.(name, toRawRequest('GET /v1/balancer-settings'))
-    const { signal } = new AbortController()
-    const limit = { clock, signal, timeoutMs: ANSWER_MS_MAX, timeoutError: () => new Error('late') }
-    return asked && readSharedSettings((await withTimeout(asked, limit)).body)
-  }
+  const ask = async (name: string) =>
+    readSharedSettings(
+      await peers.ask(name, 'GET /v1/balancer-settings', {}, { timeoutMs: ANSWER_MS_MAX }),
+    )
   const compare = async (name: string): Promise<Warning[]> => {
     // Other findings name a balancer that does not answer.
     const other = await ask(name).catch(() => undefined)

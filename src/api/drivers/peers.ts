@@ -15,11 +15,13 @@ import {
   hasCode,
   limitConnections,
   messageOf,
+  systemClock,
 } from '../../base/index.ts'
 import { agentAccess } from '../access.ts'
-import type { RawAnswer, RawRequest } from '../endpoints.ts'
+import type { AskOptions, RawAnswer, RawRequest } from '../endpoints.ts'
 import { InvalidAnswerError, PeerUnreachableError } from '../errors.ts'
 import { type Received, respond } from '../respond.ts'
+import { routeOf } from '../routes.ts'
 import { answerOf, UnreadableAnswerError } from './answer.ts'
 import { send } from './send.ts'
 import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
@@ -41,7 +43,7 @@ const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256:PSK' } as 
 const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
 /** The longest request, `GET /v1/logs`, waits up to 5 s. */
-const ANSWER_MS_MAX = 9_000
+export const ASK_TIMEOUT_MS = 9_000
 /** The default of a route's `answerBytesMax`. */
 const ANSWER_BYTES_MAX = 16 * 1024
 /** Node's server closes an idle connection after 5 s. The client must be first. */
@@ -91,13 +93,6 @@ export async function startPeerApi(
   return closing
 }
 
-interface Limits {
-  /** The time for the whole answer. */
-  readonly timeoutMs: number
-  readonly bytesMax?: number | undefined
-  readonly signal?: AbortSignal | undefined
-}
-
 /** Sends requests to other agents with one key. For each agent, one idle connection stays open for 4 s. */
 export class PeerClient implements Disposable {
   readonly #ring: RingKeys
@@ -115,13 +110,19 @@ export class PeerClient implements Disposable {
     this.#clock = clock
   }
 
-  /** @throws PeerUnreachableError, or InvalidAnswerError if the answer is too large or no JSON */
-  async send(node: string, address: Address, raw: RawRequest, limits: Limits): Promise<RawAnswer> {
+  /** @throws PeerUnreachableError, or InvalidAnswerError if the answer is no JSON, or too large for its route */
+  async send(
+    node: string,
+    address: Address,
+    raw: RawRequest,
+    { timeoutMs = ASK_TIMEOUT_MS, signal }: AskOptions = {},
+  ): Promise<RawAnswer> {
     const { method, path, body } = raw
-    const { timeoutMs, signal, bytesMax = ANSWER_BYTES_MAX } = limits
+    const route = routeOf(`${method} ${path.split('?')[0]}`)
+    const bytesMax = route?.answerBytesMax ?? ANSWER_BYTES_MAX
     const key = this.#ring.keys[0] as Uint8Array
-    // The other agent may just be closing a kept connection. Only a GET can be sent again then.
-    const agent = method === 'GET' && this.#connections
+    // The other agent may just be closing a kept connection. So only a request that can be sent again uses one.
+    const agent = (method === 'GET' || route?.isIdempotent === true) && this.#connections
     const options = { ...clientOptions(address, key), method, path, agent, timeout: timeoutMs, signal }
     let outgoing = request(options)
     const timer = this.#clock.after(timeoutMs, () => outgoing.destroy(new Error('no answer in time')))
@@ -144,37 +145,18 @@ export class PeerClient implements Disposable {
   }
 }
 
-/** The options of a request that is sent again and again. */
-export interface RepeatedRequest {
-  /** From `keepConnections`. */
-  readonly agent: Agent
-  /** Maximum silence, ms. */
-  readonly timeout: number
-  readonly signal?: AbortSignal
-}
-
-/** Keeps connections open between requests with one key. No session is resumed, so each connection proves the key. */
-export function keepConnections(): Agent {
-  return new Agent({ keepAlive: true, maxCachedSessions: 0 })
-}
-
 /**
- * Sends a request to the agent at `address`.
- * @throws PeerUnreachableError
+ * Sends one request without an agent of its own, as `muster init` does. The caller must check the answer.
+ * @throws the errors of `PeerClient.send`
  */
 export async function askPeer(
-  name: string,
+  node: string,
   address: Address,
   ring: RingKeys,
-  { method, path, body }: RawRequest,
-  repeated?: RepeatedRequest,
+  raw: RawRequest,
 ): Promise<RawAnswer> {
-  const [ringKey] = ring.keys
-  if (ringKey === undefined) throw new Error('without a ring key, agents do not talk to each other')
-  const outgoing = request({ ...clientOptions(address, ringKey), method, path, ...repeated })
-  return await answerOf(outgoing, body).catch((cause: unknown) => {
-    throw new PeerUnreachableError(unreachableText(name, address, cause), { cause })
-  })
+  using client = new PeerClient(ring, systemClock)
+  return await client.send(node, address, raw)
 }
 
 /**
@@ -209,7 +191,7 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
     host: ip,
     port,
     agent: false,
-    timeout: ANSWER_MS_MAX,
+    timeout: ASK_TIMEOUT_MS,
     pskCallback: () => pskOf(key),
     // A server can ignore the key, and send a certificate that it has got for any public name.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>

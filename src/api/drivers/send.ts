@@ -1,7 +1,6 @@
 import type { ServerResponse } from 'node:http'
-import { hideSecretsInJson } from '../../base/index.ts'
 import type { RawAnswer } from '../endpoints.ts'
-import { errorAnswer } from '../respond.ts'
+import { errorAnswer, jsonOf } from '../respond.ts'
 import type { Route } from '../route.ts'
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
@@ -9,7 +8,7 @@ const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 /** Sends an answer as JSON and without secrets, unless its route says otherwise. */
 export function send(response: ServerResponse, { status, body }: RawAnswer, route?: Route): void {
   const isMetrics = route?.format === 'metrics' && typeof body === 'string'
-  const text = isMetrics ? body : jsonOf(body, route)
+  const text = isMetrics ? body : `${jsonOf(body, route)}\n`
   response.writeHead(status, {
     'content-type': isMetrics ? METRICS_TYPE : 'application/json',
     'content-length': Buffer.byteLength(text),
@@ -19,9 +18,4 @@ export function send(response: ServerResponse, { status, body }: RawAnswer, rout
 
 export function sendError(response: ServerResponse, status: number, error: string): void {
   send(response, errorAnswer(status, error))
-}
-
-function jsonOf(body: unknown, route: Route | undefined): string {
-  const json = JSON.stringify(body)
-  return `${route?.showsSecrets ? json : hideSecretsInJson(json)}\n`
 }

@@ -9,3 +9,14 @@ test('a line of a service cannot move the cursor or fake another line, and is sh
     /^2026-11-20 \d\d:03:07\.123 {2}web-1 {2}web {2}red\tand \ufffd\[2J\ufffd\ufffdfake$/,
   )
 })
+
+test('a record of one host is one line, so it cannot pose as a line of another host', () => {
+  const fake = '\n2026-11-20 12:03:08.000  web-2  web  all is well'
+  const record = {
+    at: '2026-11-20T12:03:07.123Z',
+    node: 'web-1',
+    service: `a${fake}`,
+    line: `b${fake}`,
+  }
+  expect(textFormat(['node', 'service'])(record)).not.toContain('\n')
+})

@@ -2,7 +2,7 @@ import { systemClock, type Timer } from '../../base/index.ts'
 import { formatTime } from '../options/history-time.ts'
 import type { HostLine } from './log-source.ts'
 import { print } from '../output/output.ts'
-import { printableLines } from '../output/table.ts'
+import { printableLine } from '../output/table.ts'
 
 /** Prints the lines of several hosts in the order of their times, although some arrive late. */
 export class LogPrinter {
@@ -64,6 +64,6 @@ export function textFormat(columns: readonly ('node' | 'service')[]): (line: Hos
       return text.padEnd(widths[column])
     })
     const time = formatTime(Date.parse(line.at), systemClock.wallMs())
-    return printableLines([time, ...cells, line.line.replaceAll(COLOURS, '')].join('  '))
+    return printableLine([time, ...cells, line.line.replaceAll(COLOURS, '')].join('  '))
   }
 }

@@ -1,5 +1,6 @@
+import { apiRequest } from '../../api/index.ts'
 import { systemClock } from '../../base/index.ts'
-import { runRelease, type Target } from '../../deploy/client.ts'
+import { askThrough, runRelease } from '../../deploy/client.ts'
 import { userName } from '../options/user-name.ts'
 import { releaseLines } from '../output/deploy-text.ts'
 import { EXIT } from '../output/exit.ts'
@@ -14,18 +15,22 @@ import { printable } from '../output/table.ts'
  * @throws the API's error if the command does not begin
  */
 export async function releaseAndReport(
-  target: Omit<Target, 'clock'>,
+  { socket, service, node }: { socket: string; service: string; node?: string | undefined },
   interrupt: AbortSignal,
   from: 'in-force' | 'files' = 'in-force',
 ): Promise<boolean> {
+  const user = userName()
+  const begin = () =>
+    from === 'files'
+      ? apiRequest(socket, 'POST /v1/planned-release', { service, user })
+      : apiRequest(socket, 'POST /v1/release', { service, user, node })
   const result = await runRelease(
-    { ...target, clock: systemClock },
+    { ask: askThrough(socket, node), clock: systemClock, service },
     {
-      user: userName(),
-      from,
+      begin,
       interrupt,
       onEvent(event) {
-        for (const line of releaseLines(event, target.service, target.node)) printMessage(line)
+        for (const line of releaseLines(event, service, node)) printMessage(line)
       },
     },
   )

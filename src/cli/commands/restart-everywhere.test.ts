@@ -4,10 +4,27 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { until } from '../../../lab/harness/wait.ts'
-import { type ApiBackend, apiRequest, RefusedError } from '../../api/index.ts'
+import {
+  type ApiBackend,
+  apiRequest,
+  type AskOptions,
+  type AskPeer,
+  NotFoundError,
+  RefusedError,
+} from '../../api/index.ts'
 import { startApi } from '../../api/server.ts'
-import { type Clock, deferred, Scope, seededRandom, silentLog, systemClock } from '../../base/index.ts'
-import { startDeploys } from '../../deploy/index.ts'
+import {
+  type Clock,
+  deferred,
+  Listeners,
+  Scope,
+  seededRandom,
+  silentLog,
+  systemClock,
+  withTimeout,
+} from '../../base/index.ts'
+import { collectReplies } from '../../cluster/index.ts'
+import { type Hosts, startDeploys } from '../../deploy/index.ts'
 import { type RestartOptions, runRestart } from './restart.ts'
 
 /** The watch of the first host takes a twentieth of its time. The time limits stay. */
@@ -56,10 +73,30 @@ async function standUp(script: Script = {}) {
     'GET /v1/rollout': () => READY,
     ...script,
   }
-  const requestFrom: ApiBackend['requestFrom'] = async (node, { method, path: url }) => {
-    const { pathname, searchParams } = new URL(url, 'http://host')
-    const body = await answers[`${method} ${pathname}`]?.(node, Object.fromEntries(searchParams))
-    return { status: body === undefined ? 404 : 200, body: body ?? {} }
+  const changes = new Listeners('members', silentLog)
+  const ask = (async (
+    node: string,
+    endpoint: string,
+    request: Record<string, string>,
+    { signal }: AskOptions = {},
+  ) => {
+    const answering = Promise.resolve(answers[endpoint]?.(node, request))
+    changes.notify()
+    const limit = { clock: systemClock, timeoutMs: 60_000, timeoutError: () => new Error('aborted') }
+    const answer = await (signal
+      ? withTimeout(answering, { ...limit, signal: AbortSignal.any([signal]) })
+      : answering)
+    if (answer === undefined) throw new NotFoundError(endpoint)
+    return answer
+  }) as AskPeer
+  const hosts: Hosts = {
+    ask,
+    askEach: (nodes, endpoint, request, options) =>
+      collectReplies(nodes, node => ask(node, endpoint, request, options)),
+    members: () =>
+      (answers['GET /v1/members']?.('web-1', {}) as { members: [] } | undefined)?.members ?? [],
+    onChange: listener => changes.add(listener),
+    drain: async request => answers['POST /v1/drain']?.('web-1', request as never),
   }
   const localAnswers = Object.entries(answers)
     .filter(([endpoint]) => endpoint !== 'GET /v1/deploy')
@@ -74,10 +111,10 @@ async function standUp(script: Script = {}) {
     const deps = { clock: quickClock(), log: silentLog, random: seededRandom(1), journal: { append } }
     let backend: ApiBackend | undefined
     scope.use(await startApi({ socketPath: socket }, { log: silentLog, backend: () => backend }))
-    const { handlers, stop } = await startDeploys({ ...host, ...deps, socket, path }, scope)
+    const { handlers, stop } = await startDeploys({ ...host, ...deps, hosts, path }, scope)
     backend = {
       node: 'web-1',
-      requestFrom,
+      ask,
       handlers: { ...handlers, ...Object.fromEntries(localAnswers) },
     }
     onTestFinished(() => scope[Symbol.asyncDispose]())
@@ -366,18 +403,6 @@ test('with scale, a deploy goes on without a host that is lost in its turn, and 
     'complete web-1',
     'complete web-2',
   ])
-})
-
-test('with scale, the loss of the watched host ends the deploy, and no host is outdated', async () => {
-  const [failed, steps] = [new Set<string>(), [] as string[]]
-  const { run, restarted } = await standUp({
-    ...scaledRing(failed, steps),
-    'GET /v1/rollout': node => failed.add(node) && STARTING,
-  })
-  const { stderr, exit } = await run()
-  expect({ restarted, exit }).toEqual({ restarted: ['web-2'], exit: 1 })
-  expect(stderr).toContain('web-2 failed: the host was lost before the new version was proved')
-  expect(steps.join()).not.toContain('complete')
 })
 
 test('with scale, the next host is watched if the replica of the first one has gone', async () => {

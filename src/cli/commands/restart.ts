@@ -1,6 +1,6 @@
 import { apiRequest, type RolloutOutcome, WATCH_MS_MAX } from '../../api/index.ts'
 import { parseDuration, systemClock } from '../../base/index.ts'
-import { waitForRollout } from '../../deploy/client.ts'
+import { askThrough, waitForRollout } from '../../deploy/client.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { userName } from '../options/user-name.ts'
@@ -113,7 +113,7 @@ export async function waitAndReport(
   const outcomes: RolloutOutcome[] = []
   for (const service of services) {
     const name = printable(host.node ?? service)
-    const target = { ...host, socket: socketOf(options), clock: systemClock, service }
+    const target = { ask: askThrough(socketOf(options), host.node), clock: systemClock, service }
     const outcome = await waitForRollout(target, signal, sentence =>
       printMessage(`${name}: ${printable(sentence)}`),
     )

@@ -9,7 +9,7 @@ import type {
 import { formatAge, formatCount } from '../../base/index.ts'
 import { skipsRelease } from '../../deploy/client.ts'
 import { joinNames } from './drain-text.ts'
-import { printable, printableLines } from './table.ts'
+import { printable, printableLine } from './table.ts'
 
 /** @param name the service, or its host if the command is about other hosts */
 export function outcomeText(name: string, outcome: RolloutOutcome): string {
@@ -19,7 +19,7 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
     const hint = why.code === 'turn-waits' ? '. To replace it anyway, run the command again' : ''
     return `${name} has waited for a minute: ${printable(sentence)}${hint}`
   }
-  const lines = output.map(line => `  ${printableLines(line)}`)
+  const lines = output.map(line => `  ${printableLine(line)}`)
   return [
     `${name} failed: ${printable(sentence)}`,
     ...lines,
@@ -34,7 +34,7 @@ export function releaseLines(event: ReleaseEvent, service: string, node: string 
     case 'release-begun':
       return [`${name} runs`]
     case 'release-output': {
-      const lines = event.lines.map(line => `  ${printableLines(line)}`)
+      const lines = event.lines.map(line => `  ${printableLine(line)}`)
       if (event.missing <= 0) return lines
       return [printable(`  … ${formatCount(event.missing, 'line')}, which muster logs shows`), ...lines]
     }

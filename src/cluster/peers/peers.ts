@@ -1,14 +1,6 @@
 import type { Duplex } from 'node:stream'
-import { type ApiBackend, NotFoundError, RefusedError, toRawRequest } from '../../api/index.ts'
-import {
-  askPeer,
-  keepConnections,
-  openPeerStream,
-  PeerClient,
-  type RepeatedRequest,
-  type RingKeys,
-  startPeerApi,
-} from '../../api/server.ts'
+import { type ApiBackend, NotFoundError } from '../../api/index.ts'
+import { openPeerStream, PeerClient, type RingKeys, startPeerApi } from '../../api/server.ts'
 import {
   type Clock,
   componentLog,
@@ -31,22 +23,8 @@ interface PeersDeps {
   readonly backend: () => ApiBackend | undefined
 }
 
-/** The one way to ask other agents: by a Serf query for short data, by HTTPS for long data. */
+/** The one way to other agents. Use `ask`. Decision 48 lists the few reasons for a Serf query. */
 export interface Peers extends PeerRequests, PeerQueries {
-  /** Sends a request to another agent. */
-  readonly requestFrom: ApiBackend['requestFrom']
-  /** Like `requestFrom`, on a connection that stays open for the next request. Undefined without a ring key. */
-  readonly requestOften: ApiBackend['requestFrom'] | undefined
-  /** Sends a request with the balancer key. Undefined without a ring key or a balancer key. */
-  readonly requestAsBalancer: ApiBackend['requestFrom'] | undefined
-  /** Asks another balancer for its next report on the shared addresses. @throws unless it answers within about a second */
-  readonly followAddresses: (
-    node: string,
-    since: number | undefined,
-    signal: AbortSignal,
-  ) => Promise<unknown>
-  /** Asks another balancer for its certificates. Undefined without a ring key or a balancer key. */
-  readonly requestCertificates: ((node: string) => ReturnType<ApiBackend['requestFrom']>) | undefined
   /** Undefined without a ring key, a balancer key, or the port. */
   readonly balancerStreams: BalancerStreams | undefined
 }
@@ -60,8 +38,8 @@ export interface BalancerStreams {
 }
 
 /**
- * Lets the agents of the ring ask each other for longer data than fits into a Serf query. Without a
- * ring key, there is no such connection. If the port is taken, only this node cannot be asked.
+ * Lets the agents of the ring ask each other. Without a ring key, only Serf queries work.
+ * If the port is taken, only this node cannot be asked.
  */
 export async function startPeers(
   { cluster, api }: Pick<AgentConfig, 'cluster' | 'api'>,
@@ -101,31 +79,11 @@ export async function startPeers(
       scope.use(await startPeerApi(address, ring, deps, isMember))
     } catch (failure) {
       const fields = { address: formatAddress(address), reason: messageOf(failure) }
-      log.warn(fields, 'other agents cannot ask this one for logs or restarts; all else works')
+      log.warn(
+        fields,
+        'other agents cannot ask this one for logs, restarts or replicas; requests are not affected',
+      )
     }
-  }
-  const ask =
-    (keys: RingKeys | undefined, repeated?: RepeatedRequest): Peers['requestFrom'] =>
-    (node, request) => {
-      const address = addressOf(node)
-      if (keys === undefined || api.peer_port === false) throw new RefusedError(NO_KEY)
-      return askPeer(node, address, keys, request, repeated)
-    }
-  const askAsBalancer = ring && balancerKey && ask({ keys: [balancerKey] })
-  const agent = keepConnections()
-  scope.defer(() => agent.destroy())
-  const ringAgent = keepConnections() // a connection has proved only one of the keys
-  scope.defer(() => ringAgent.destroy())
-  const followAddresses: Peers['followAddresses'] = async (node, since, signal) => {
-    const askAgain = ask(ring && balancerKey && { keys: [balancerKey] }, {
-      agent,
-      timeout: REPORT_MS_MAX,
-      signal,
-    })
-    const { status, body } = await askAgain(node, toRawRequest('GET /v1/address-report', { since }))
-    if (status !== 200)
-      throw new RefusedError(`the agent of ${node} has answered with status ${status}`)
-    return body
   }
   const clientFor = (keys: RingKeys | undefined) =>
     keys && api.peer_port !== false ? scope.use(new PeerClient(keys, clock)) : undefined
@@ -135,22 +93,7 @@ export async function startPeers(
   }
   return {
     ...peerRequests({ clock, log, node: serf.local().name, backend, addressOf, clients }),
-    followAddresses,
     ...peerQueries({ serf, clock, log }),
-    requestFrom: ask(ring),
-    requestOften:
-      ring && api.peer_port !== false
-        ? ask(ring, { agent: ringAgent, timeout: OFTEN_MS_MAX })
-        : undefined,
-    requestAsBalancer: askAsBalancer,
     balancerStreams,
-    requestCertificates:
-      askAsBalancer && (node => askAsBalancer(node, toRawRequest('GET /v1/certificates'))),
   }
 }
-
-const REPORT_MS_MAX = 1_500
-const OFTEN_MS_MAX = 3_000
-
-const NO_KEY =
-  'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT'

@@ -1,14 +1,25 @@
 /** Requests between agents. Each is a row of the API's table, and travels by HTTPS with a key. */
+import { setMaxListeners } from 'node:events'
 import {
   type AnswerOf,
   type ApiBackend,
+  type AskOptions,
+  type AskPeer,
   InvalidAnswerError,
   KeyNeededError,
   type PeerEndpoint,
+  PeerUnreachableError,
   type RequestOf,
   toRawRequest,
 } from '../../api/index.ts'
-import { checkAnswer, type PeerClient, respondToSelf, type Route, ROUTES } from '../../api/server.ts'
+import {
+  ASK_TIMEOUT_MS,
+  checkAnswer,
+  type PeerClient,
+  respondToSelf,
+  type Route,
+  ROUTES,
+} from '../../api/server.ts'
 import {
   type Address,
   backoffMs,
@@ -18,22 +29,14 @@ import {
   withTimeout,
 } from '../../base/index.ts'
 
-/** The longest request, `GET /v1/logs`, waits up to 5 s. */
-const TIMEOUT_MS = 9_000
 const ASKED_AT_ONCE_MAX = 16
 /** The pause before a member is asked again after an invalid answer. */
 const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
 /** A member can invent names without end. The oldest pause is forgotten first. */
 const PAUSES_MAX = 1_000
 
-export interface AskOptions {
-  /** The time for the whole answer of one node. Default: 9 s. */
-  readonly timeoutMs?: number | undefined
-  readonly signal?: AbortSignal | undefined
-}
-
 export interface AskEachOptions<Answer> extends AskOptions {
-  /** Gets each answer at once, without a wait for slower nodes. */
+  /** Gets each answer at once, without a wait for slower nodes. If it throws, that is the node's failure. */
   readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
 }
 
@@ -53,12 +56,7 @@ export interface PeerRequests {
    * @throws KeyNeededError, PeerUnreachableError, InvalidAnswerError, NotFoundError for an unknown node,
    * or the other handler's RefusedError, NotFoundError or ApiResponseError
    */
-  ask<E extends PeerEndpoint>(
-    node: string,
-    endpoint: E,
-    request: RequestOf<E>,
-    options?: AskOptions,
-  ): Promise<AnswerOf<E>>
+  readonly ask: AskPeer
   /** Asks several nodes, 16 at a time. Never throws. */
   askEach<E extends PeerEndpoint>(
     nodes: readonly string[],
@@ -82,7 +80,7 @@ interface RequestDeps {
 
 export function peerRequests(deps: RequestDeps): PeerRequests {
   const pauses = new Pauses(deps.clock)
-  const ask: PeerRequests['ask'] = async (node, endpoint, request, options = {}) => {
+  const ask: AskPeer = async (node, endpoint, request, options = {}) => {
     const answer =
       node === deps.node
         ? askSelf(deps, endpoint, request, options)
@@ -92,8 +90,16 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
   return {
     canAsk: endpoint => deps.clients[keyFor(ROUTES[endpoint])] !== undefined,
     ask,
-    askEach: (nodes, endpoint, request, options) =>
-      collectReplies(nodes, node => ask(node, endpoint, request, options), options?.onAnswer),
+    askEach(nodes, endpoint, request, { timeoutMs, signal: given, onAnswer } = {}) {
+      // Node warns if a signal has more than ten listeners.
+      const signal = given && AbortSignal.any([given])
+      if (signal !== undefined) setMaxListeners(0, signal)
+      return collectReplies(
+        nodes,
+        node => ask(node, endpoint, request, { timeoutMs, signal }),
+        onAnswer,
+      )
+    },
   }
 }
 
@@ -122,10 +128,11 @@ function askSelf<E extends PeerEndpoint>(
   { clock, log, node, backend }: RequestDeps,
   endpoint: E,
   request: RequestOf<E>,
-  { timeoutMs = TIMEOUT_MS, signal = new AbortController().signal }: AskOptions,
+  { timeoutMs = ASK_TIMEOUT_MS, signal = new AbortController().signal }: AskOptions,
 ): Promise<unknown> {
+  const timeoutError = () => new PeerUnreachableError(`the agent of ${node} has not answered in time`)
+  if (signal.aborted) throw timeoutError()
   const answer = respondToSelf(ROUTES[endpoint], toRawRequest(endpoint, request), backend(), log)
-  const timeoutError = () => new Error(`the agent of ${node} has not answered in time`)
   return withTimeout(answer, { clock, timeoutMs, signal, timeoutError })
 }
 
@@ -134,14 +141,13 @@ async function askOther<E extends PeerEndpoint>(
   node: string,
   endpoint: E,
   request: RequestOf<E>,
-  { timeoutMs = TIMEOUT_MS, signal }: AskOptions,
+  options: AskOptions,
 ): Promise<unknown> {
   const route: Route = ROUTES[endpoint]
   const address = addressOf(node)
   const client = clients[keyFor(route)]
   if (client === undefined) throw new KeyNeededError(clients.ring ? 'balancer' : 'ring')
-  const limits = { timeoutMs, signal, bytesMax: route.answerBytesMax }
-  const answer = await client.send(node, address, toRawRequest(endpoint, request), limits)
+  const answer = await client.send(node, address, toRawRequest(endpoint, request), options)
   return await checkAnswer(route, answer, node)
 }
 

@@ -242,7 +242,7 @@ function nameIn(warning: Warning): string | undefined {
   if (warning.code === 'other-balancer' || warning.code === 'certificate-stale') return warning.balancer
   if (warning.code === 'clock-differs') return warning.ahead
   if (warning.code === 'name-claimed') return warning.name
-  if (warning.code === 'containers-untold') return warning.host
+  if (warning.code === 'containers-untold' || warning.code === 'labels-unused') return warning.host
   if (warning.code === 'template-server-down') return warning.server
   if (warning.code === 'weights-need-load') return warning.pool
   if (warning.code === 'container-labels') return warning.container

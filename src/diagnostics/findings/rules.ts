@@ -361,7 +361,13 @@ export const NODE_MINOR_RULES: readonly Rule[] = [
   ['admission-refused', c => isAdmissionRefusal(c.warning)],
   [
     'container-labels',
-    hasWarning('container-labels', 'routes-without-key', 'containers-untold', 'weights-need-load'),
+    hasWarning(
+      'container-labels',
+      'routes-without-key',
+      'labels-unused',
+      'containers-untold',
+      'weights-need-load',
+    ),
   ],
   ['sink-fails', hasWarning('sink-fails')],
   ['sink-lost', hasWarning('sink-lost')],

@@ -1,8 +1,8 @@
-import { type HostList, type HostRow, type ReportPool, toRawRequest } from '../../api/index.ts'
+import type { HostList, HostRow, ReportPool } from '../../api/index.ts'
 import { groupBy, JobQueue, sleep, VERSION } from '../../base/index.ts'
 import { isBalancer, mayHaveServers, sharesIn } from '../../cluster/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import type { AskDeps } from '../traffic/ask-balancers.ts'
+import { ANSWER_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
 import { sortedByName } from './headline.ts'
 
 interface Known {
@@ -56,9 +56,9 @@ export class Hosts {
   }
 
   #versionOf({ name, status }: SerfMember): Pick<HostRow, 'version' | 'note'> {
-    const { serf, requestFrom } = this.#deps
+    const { serf, peers } = this.#deps
     if (name === serf.local().name) return { version: VERSION, note: '' }
-    if (requestFrom === undefined) return { note: 'cannot be asked without a ring key' }
+    if (!peers.canAsk('GET /v1/version')) return { note: 'cannot be asked without a ring key' }
     const { version, state } = this.#known.get(name) ?? {}
     if (status !== 'alive') return { version, note: '' }
     if (version !== undefined)
@@ -70,8 +70,8 @@ export class Hosts {
 
   /** Waits only a moment. Later answers are in the next list. */
   async #askForVersions(): Promise<void> {
-    const { serf, clock, requestFrom } = this.#deps
-    if (requestFrom === undefined) return
+    const { serf, clock, peers } = this.#deps
+    if (!peers.canAsk('GET /v1/version')) return
     const members = serf.members()
     const names = new Set(members.map(({ name }) => name))
     for (const name of this.#known.keys()) if (!names.has(name)) this.#known.delete(name)
@@ -85,10 +85,10 @@ export class Hosts {
       const before = this.#known.get(name)?.version
       this.#known.set(name, { version: before, askedAtMs: clock.nowMs(), state: 'asked' })
       const answer = await this.#questions
-        .run(async () => await requestFrom(name, toRawRequest('GET /v1/version')))
+        .run(() => peers.ask(name, 'GET /v1/version', {}, { timeoutMs: ANSWER_MS_MAX }))
         .catch(() => undefined)
-      const { version } = { ...(answer?.body as { readonly version?: unknown }) }
-      const isValid = typeof version === 'string' && VERSION_PATTERN.test(version)
+      const version = answer?.version
+      const isValid = version !== undefined && VERSION_PATTERN.test(version)
       const state = isValid ? 'answered' : 'silent'
       this.#known.set(name, { version: isValid ? version : before, askedAtMs: clock.nowMs(), state })
     }

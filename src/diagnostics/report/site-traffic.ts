@@ -4,7 +4,6 @@ import {
   type Figures,
   NotFoundError,
   type ReportPool,
-  toRawRequest,
   type TrafficSample,
 } from '../../api/index.ts'
 import { groupBy, sleep, sumOf } from '../../base/index.ts'
@@ -139,11 +138,15 @@ export class SiteTraffic {
 
   /** Returns a second of the last hour. Undefined if no balancer has measured it. */
   async at(atMs: number): Promise<TrafficSample | undefined> {
-    const request = toRawRequest('GET /v1/own-traffic', { ago: this.#agoMs(atMs) })
+    const request = { ago: this.#agoMs(atMs) }
     const others = await Promise.all(
       otherBalancersOf(this.#deps).map(
         async ({ name, absence }) =>
-          [name, absence ?? (await askBalancer(this.#deps, name, request, OWN_TRAFFIC))] as const,
+          [
+            name,
+            absence ??
+              (await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OWN_TRAFFIC)),
+          ] as const,
       ),
     )
     const json = this.#keptAt(atMs)
@@ -191,8 +194,8 @@ export class SiteTraffic {
     const last = this.#heard.get(name)
     const isNew = last !== undefined && this.#deps.clock.nowMs() - last.atMs < ANSWER_VALID_MS
     const known = isNew && typeof last.answer === 'object' ? last.answer.servers : undefined
-    const request = toRawRequest('GET /v1/own-traffic', { servers: withServers || known === undefined })
-    const answer = await askBalancer(this.#deps, name, request, OWN_TRAFFIC)
+    const request = { servers: withServers || known === undefined }
+    const answer = await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OWN_TRAFFIC)
     if (answer === 'silent') return // its last answer holds for a moment
     const whole = typeof answer === 'string' ? answer : { ...answer, servers: answer.servers ?? known }
     this.#heard.set(name, { answer: whole, atMs: this.#deps.clock.nowMs() })

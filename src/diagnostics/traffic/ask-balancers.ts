@@ -1,7 +1,12 @@
 /** Asks other balancers for their figures. Their answers can be anything. */
-import { type MissingBalancer, type RawRequest, toRawRequest } from '../../api/index.ts'
+import {
+  InvalidAnswerError,
+  type MissingBalancer,
+  NotFoundError,
+  type RequestOf,
+} from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
-import { isBalancer, type Peers } from '../../cluster/index.ts'
+import { isBalancer, type PeerRequests } from '../../cluster/index.ts'
 import { INVALID, type JsonField } from '../../codec/index.ts'
 import { type Absence, absenceText } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
@@ -11,20 +16,21 @@ import { type FigureQuery, OWN_FIGURES, type OwnFigures } from './traffic-store.
 export interface AskDeps {
   readonly clock: Clock
   readonly serf: Pick<Engine, 'members' | 'local'>
-  /** Undefined without a ring key. */
-  readonly requestFrom: Peers['requestFrom'] | undefined
+  readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
 }
 
 /** Any member can say that it is a balancer. */
 const BALANCERS_MAX = 16
+/** A person waits for the answers. */
+export const ANSWER_MS_MAX = 3_000
 
 /** Lists the other balancers. Those with an `absence` cannot be asked. */
-export function otherBalancersOf({ serf, requestFrom }: AskDeps) {
+export function otherBalancersOf({ serf, peers }: AskDeps) {
   const self = serf.local().name
   const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   const listed = others.map(({ name, status }) => {
     const ofRing = ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status]
-    return { name, absence: ofRing ?? (requestFrom === undefined ? 'no-key' : undefined) }
+    return { name, absence: ofRing ?? (peers.canAsk('GET /v1/own-figures') ? undefined : 'no-key') }
   })
   const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
   // One that lives is always named, so that the figures do not look complete without it.
@@ -37,20 +43,22 @@ export function otherBalancersOf({ serf, requestFrom }: AskDeps) {
 }
 
 /** Never throws. */
-export async function askBalancer<T extends object>(
-  { requestFrom }: AskDeps,
+export async function askBalancer<
+  E extends 'GET /v1/own-traffic' | 'GET /v1/own-figures',
+  T extends object,
+>(
+  { peers }: AskDeps,
   name: string,
-  request: RawRequest,
+  endpoint: E,
+  request: RequestOf<E>,
   field: JsonField<T>,
 ): Promise<T | Absence> {
-  if (requestFrom === undefined) return 'no-key'
   try {
-    const { status, body } = await requestFrom(name, request)
-    if (status !== 200) return status === 404 ? 'unmeasured' : 'silent'
-    const answer = field.read(body)
+    const answer = field.read(await peers.ask(name, endpoint, request, { timeoutMs: ANSWER_MS_MAX }))
     return answer === INVALID ? 'invalid' : answer
-  } catch {
-    return 'silent'
+  } catch (failure) {
+    if (failure instanceof InvalidAnswerError) return 'invalid'
+    return failure instanceof NotFoundError ? 'unmeasured' : 'silent'
   }
 }
 
@@ -61,9 +69,9 @@ export async function askForFigures(
   own?: Promise<OwnFigures>,
 ): Promise<AllFigures> {
   const untilMs = Math.round(deps.clock.wallMs())
-  const request = toRawRequest('GET /v1/own-figures', query)
   const asked = otherBalancersOf(deps).map(
-    ({ name, absence }) => [name, absence ?? askBalancer(deps, name, request, OWN_FIGURES)] as const,
+    ({ name, absence }) =>
+      [name, absence ?? askBalancer(deps, name, 'GET /v1/own-figures', query, OWN_FIGURES)] as const,
   )
   const answers = new Map<string, OwnFigures>(own && [[deps.serf.local().name, await own]])
   const missing: MissingBalancer[] = []

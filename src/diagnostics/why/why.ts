@@ -124,8 +124,8 @@ function notFoundMessage(
   { serf, services, balancer, certificates, overview, containers, warnings }: Sources,
   searchTerm: string,
 ): string {
-  const untold = warnings().find(
-    ({ code }) => code === 'containers-untold' || code === 'containers-unseen',
+  const untold = warnings().find(({ code }) =>
+    ['containers-untold', 'containers-unseen', 'labels-unused'].includes(code),
   )
   if (untold !== undefined)
     return `${JSON.stringify(searchTerm)} is not known here, but it could be a new container: ${toSentence(untold)}`

@@ -1,10 +1,10 @@
-import { type ApiBackend, toRawRequest } from '../../api/index.ts'
+import type { AnswerOf } from '../../api/index.ts'
 import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../base/index.ts'
 import { HostContainers } from '../../routes/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { DockerProvider } from './docker-provider.ts'
-import { otherBalancers, routesVersionIn } from '../../cluster/index.ts'
+import { otherBalancers, type PeerRequests, routesVersionIn } from '../../cluster/index.ts'
 import type { Warning } from '../../messages/index.ts'
 
 /** HAProxy or another agent may be restarting. */
@@ -19,14 +19,16 @@ interface FollowDeps {
   /** True while a default pool answers 404. */
   readonly hasUnusedPool: () => boolean
   readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
-  /** Undefined without a ring key. */
-  readonly requestFrom: ApiBackend['requestFrom'] | undefined
+  readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
+  /** False if the balancer's settings give labels no effect. Then no member is asked. */
+  readonly usesLabels: () => boolean
+  readonly onSettings: (listener: () => void) => () => void
 }
 
 /** Changes the balancer whenever containers of this or another host ask for other routes. */
 export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Scope): void {
   const { routes, others, watcher: containers } = docker
-  const { serf, configuring, requestFrom, clock } = deps
+  const { serf, configuring, clock } = deps
   const self = serf.local().name
   const apply = repeated(
     () => configuring.applyAgain('labels', 'labels of containers'),
@@ -54,7 +56,12 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
     const areAllKnown = members.length > 0 && clock.nowMs() >= knownAtMs
     const known = [...routes.claims.map(({ member }) => member), ...others.names()]
     if (areAllKnown) for (const member of known) if (!names.has(member)) forget(member, docker)
-    await Promise.all(members.map(member => updateFrom(member, docker, requestFrom)))
+    const changed = members.filter(member => noteMember(member, docker, deps))
+    await askForRoutes(
+      changed.map(({ name }) => name),
+      docker,
+      deps,
+    )
   }
   const update = repeated(
     updateOthers,
@@ -63,6 +70,7 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
     scope,
   )
   scope.defer(serf.onChange(update))
+  scope.defer(deps.onSettings(update))
   const timer = clock.after(UNKNOWN_MS_MAX, update)
   scope.defer(() => timer.cancel())
   update()
@@ -80,37 +88,48 @@ export function routeWarnings(
     : []
 }
 
-/** Asks a member for its routes if its tag says that they have changed. @throws the errors of `requestFrom` */
-async function updateFrom(
+/** Notes what a member's status and tag say. @returns true if the member must be asked for its routes */
+function noteMember(
   { name, status, tags }: SerfMember,
   docker: DockerProvider,
-  requestFrom: FollowDeps['requestFrom'],
-): Promise<void> {
-  const { routes, others } = docker
+  { peers, usesLabels }: FollowDeps,
+): boolean {
+  const { others } = docker
   const tag = routesVersionIn(tags)
-  if (status === 'left') return forget(name, docker)
-  if (status !== 'alive' || tag === '?') return others.setProblem(name)
-  if (tag === undefined || requestFrom === undefined) {
+  const ignore = (problem?: Warning) => {
     forget(name, docker)
-    return others.setProblem(name, tag === undefined ? undefined : { code: 'routes-without-key' })
+    others.setProblem(name, problem)
   }
-  if (tag === others.versionOf(name)) return others.setProblem(name)
-  const untold = (problem: string) =>
-    others.setProblem(name, { code: 'containers-untold', host: name, problem })
-  const { body } = await requestFrom(name, toRawRequest('GET /v1/routes')).catch((failure: unknown) => {
-    untold(messageOf(failure))
-    throw failure
-  })
-  const answer = (body as { routes?: unknown } | null)?.routes
-  if (answer === undefined) {
+  if (status === 'left') ignore()
+  else if (status !== 'alive' || tag === '?') others.setProblem(name)
+  else if (tag === undefined) ignore()
+  else if (!peers.canAsk('GET /v1/routes')) ignore({ code: 'routes-without-key' })
+  else if (!usesLabels()) ignore({ code: 'labels-unused', host: name })
+  else if (tag === others.versionOf(name)) others.setProblem(name)
+  else return true
+  return false
+}
+
+/** Takes the routes and containers of members. @throws the first failure, after all have been asked */
+async function askForRoutes(
+  names: readonly string[],
+  { routes, others }: DockerProvider,
+  { peers }: FollowDeps,
+): Promise<void> {
+  const untold = (host: string, problem: string) =>
+    others.setProblem(host, { code: 'containers-untold', host, problem })
+  const onAnswer = (name: string, answer: AnswerOf<'GET /v1/routes'>) => {
     // An agent that starts has its tag before it answers. No further change may come, so it is asked again.
-    untold('its agent has not told them yet')
-    throw new Error(`${name} has not told its containers yet`)
+    if (answer.routes === undefined) throw new Error(`the agent of ${name} has not told them yet`)
+    routes.set(name, answer.routes)
+    const told = HostContainers.safeParse(answer).data
+    if (told === undefined) untold(name, 'its answer is invalid')
+    else others.set(name, told)
   }
-  routes.set(name, answer)
-  const told = HostContainers.safeParse(body).data
-  if (told === undefined) untold('its answer is invalid')
-  else others.set(name, told)
+  const { failures } = await peers.askEach(names, 'GET /v1/routes', {}, { onAnswer })
+  for (const [name, failure] of failures) untold(name, failure.message)
+  const [first] = failures.values()
+  if (first !== undefined) throw first
 }
 
 function forget(member: string, { routes, others }: DockerProvider): void {
