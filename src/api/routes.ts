@@ -30,6 +30,8 @@ const service = params.text.describe('The name of a service.')
 const scaled = params.text.describe('The name of a service or pool with `scale`.')
 const server = params.text.describe('The name of a member or a server, or an address.')
 const pool = params.filter.describe('Default: all pools of the server.')
+const poolName = params.text.describe('The name of a pool.')
+const amount = z.number().min(0).max(1e12)
 const force = params.flag.describe('Goes on even if too few servers are left. Needs a `reason`.')
 const yes = params.flag.describe('Goes on even if the move of a shared address breaks connections.')
 const reason = params.reason.describe('One line, for the history.')
@@ -578,6 +580,66 @@ export const ROUTES = {
     answerBytesMax: 2 * MIB,
     isForBalancers: true,
     showsSecrets: true,
+  },
+  'GET /v1/own-scale': {
+    summary: "Returns this node's part of `GET /v1/scale`, for other agents.",
+    rights: ['socket', 'ring'],
+    answer: 'OwnScale',
+    answerBytesMax: 128 * KIB,
+  },
+  'GET /v1/usage': {
+    summary:
+      "Measures the load of this host's replicas. Balancers ask every 2 s while there is traffic.",
+    rights: ['socket', 'ring'],
+    query: z.object({
+      service,
+      withBacklog: params.flag.describe('Also looks into the listen queues, which takes longer.'),
+    }),
+    answer: 'ReplicaUsage',
+  },
+  'POST /v1/counts': {
+    summary: "Tells a balancer one second of another balancer's traffic in the pools with `scale`.",
+    rights: ['socket', 'ring'],
+    body: z.object({
+      balancer: z.string().describe('The sender.'),
+      pools: z.array(
+        z.object({
+          pool: z.string(),
+          arrived: amount,
+          good: amount,
+          failed: amount,
+          inFlight: amount,
+          excess: amount,
+          queued: amount,
+          tunnels: amount,
+        }),
+      ),
+    }),
+    answer: 'CountsNoted',
+    isIdempotent: true,
+    isForBalancers: true,
+  },
+  'GET /v1/in-traffic': {
+    summary:
+      'Counts the servers of each host that get requests. A host asks before it drains a surplus replica.',
+    rights: ['socket', 'ring'],
+    query: z.object({ pool: poolName }),
+    answer: 'ServersInTraffic',
+    answerBytesMax: 128 * KIB,
+    isForBalancers: true,
+    showsSecrets: true,
+  },
+  'GET /v1/outlier': {
+    summary:
+      'Tells whether this balancer finds that a server hangs or fails. Its host asks before it replaces it.',
+    rights: ['socket', 'ring'],
+    query: z.object({
+      pool: poolName,
+      host: params.text.describe('The name of a member.'),
+      port: params.wholeNumber(),
+    }),
+    answer: 'OutlierOpinion',
+    isForBalancers: true,
   },
   'GET /v1/address-report': {
     summary: "Returns this balancer's part in the shared addresses, for the other balancers.",

@@ -43,7 +43,6 @@ export {
   peerOf,
   sharesIn,
   shareTags,
-  shortHashOf,
   unreadyPoolsIn,
   wantedTags,
 } from './tags/scale.ts'

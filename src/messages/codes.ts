@@ -349,6 +349,13 @@ export type Warning =
   | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
   /** Containers ask for host names, and other balancers cannot ask this agent for them. */
   | { readonly code: 'routes-without-key' }
+  /** A request in the background lacks the key, or has failed for long. */
+  | {
+      readonly code: 'cannot-ask'
+      readonly purpose: 'scale' | 'replace'
+      readonly node: string
+      readonly problem: string
+    }
   /** A host has containers with labels, but this balancer's settings give labels no effect. */
   | { readonly code: 'labels-unused'; readonly host: string }
   /** A host does not tell this balancer which containers it has. */

@@ -252,6 +252,10 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'stranger-packets': ({ ip }) =>
     say`${ip} sends packets that this node cannot read, and they have no effect. If it is a host of yours, it ${OTHER_KEY}`,
   'routes-without-key': `host names in labels of containers count only for the balancer of their own host, because agents ask each other only with a ring key; ${MAKE_KEY}`,
+  'cannot-ask': ({ purpose, node, problem }) =>
+    purpose === 'scale'
+      ? say`this agent cannot ask ${node}, so the number of replicas can be wrong for the traffic, and a surplus replica can stop too early: ${problem}`
+      : say`this agent cannot ask ${node}, so it may not replace a server that hangs or fails: ${problem}`,
   'disk-full': ({ path }) =>
     say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
   'sink-fails': ({ sink, hosts, problem, forMs }) =>

@@ -2,7 +2,7 @@
 export interface Demand {
   readonly pool: string
   /** Undefined if a command runs the replicas (`balancer.pools.NAME.scale`). */
-  readonly service: string | undefined
+  readonly service?: string | undefined
   readonly min: number
   readonly max: number
   /** The number that this balancer asks for, from `min` to `max`. `muster scale` does not change it. */

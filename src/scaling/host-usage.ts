@@ -1,12 +1,10 @@
+import { NotFoundError, type ReplicaUsage, type RequestOf } from '../api/index.ts'
 import { type Clock, sumOf } from '../base/index.ts'
-import type { PeerQueries } from '../cluster/index.ts'
 import type { ServiceSpec, ServiceStatus, Supervisor } from '../supervisor/index.ts'
-import { type Usage, USAGE_CALL, type UsageRequest } from './calls.ts'
 import { type ProcessorTimes, readBacklog, readLimit, readTimes } from './drivers/processor.ts'
 
 interface UsageDeps {
   readonly clock: Clock
-  readonly peers: Pick<PeerQueries, 'answer'>
   readonly supervisor: Pick<Supervisor, 'services'>
   /** Returns the services of the configuration in force. */
   readonly specs: () => readonly ServiceSpec[]
@@ -28,7 +26,7 @@ interface Sample {
   readonly replicas: ReadonlyMap<string, Replica>
 }
 
-type Measurement = Omit<Usage, 'downAfterMs' | 'concurrency'>
+type Measurement = Omit<ReplicaUsage, 'downAfterMs' | 'concurrency'>
 
 /** All balancers that ask within this time get the same answer. */
 const SHARED_MS = 1_500
@@ -38,27 +36,23 @@ const SAMPLE_AGE_MS_MAX = 6_000
 const SEARCH_EVERY_MS = 15_000
 
 /** Tells balancers how full this host's replicas are. Does nothing while nobody asks. */
-export class HostUsage implements Disposable {
+export class HostUsage {
   readonly #deps: UsageDeps
-  readonly #stopAnswers: () => void
   /** By the name of the service. */
   readonly #samples = new Map<string, Sample>()
   readonly #shared = new Map<string, { readonly atMs: number; readonly answer: Promise<Measurement> }>()
 
   constructor(deps: UsageDeps) {
     this.#deps = deps
-    this.#stopAnswers = deps.peers.answer(USAGE_CALL, request => this.#answer(request))
   }
 
-  [Symbol.dispose](): void {
-    this.#stopAnswers()
-  }
-
-  #answer(request: UsageRequest): Promise<Usage> | undefined {
+  /** @throws NotFoundError */
+  answer(request: RequestOf<'GET /v1/usage'>): Promise<ReplicaUsage> {
     const { clock, specs } = this.#deps
     const scaleOf = (service: string) => specs().find(({ name }) => name === service)?.scale
     const scale = scaleOf(request.service)
-    if (scale === undefined) return undefined
+    if (scale === undefined)
+      throw new NotFoundError(`this host has no \`scale\` for ${request.service}`)
     for (const known of [this.#shared, this.#samples])
       for (const service of known.keys()) if (scaleOf(service) === undefined) known.delete(service)
     let shared = this.#shared.get(request.service)
@@ -71,7 +65,7 @@ export class HostUsage implements Disposable {
   }
 
   /** Only serving replicas count. A start, or the end of a drain, says nothing about the cost of a request. */
-  async #measure({ service, withBacklog }: UsageRequest): Promise<Measurement> {
+  async #measure({ service, withBacklog }: RequestOf<'GET /v1/usage'>): Promise<Measurement> {
     const isServing = ({ name, spec, state }: ServiceStatus) =>
       state === 'ready' && spec.scale !== undefined && (spec.replicaOf ?? name) === service
     const serving = this.#deps.supervisor.services().filter(isServing)

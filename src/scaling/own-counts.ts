@@ -1,6 +1,11 @@
+import type { RequestOf } from '../api/index.ts'
 import { sumOf } from '../base/index.ts'
 import type { PoolSample, ServerSample } from '../metrics/index.ts'
-import type { Counts } from './calls.ts'
+
+export type PoolCounts = RequestOf<'POST /v1/counts'>['body']['pools'][number]
+
+/** One second of a pool on one balancer. `Second` explains the fields. */
+export type Counts = Omit<PoolCounts, 'pool'>
 
 /** One second of a pool on this balancer, and its servers that take requests. */
 export type OwnCounts = Counts & { readonly ready: number }

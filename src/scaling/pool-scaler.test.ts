@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { shareTags } from '../cluster/index.ts'
 import { emptyShare, type Share } from '../placement/index.ts'
-import type { Usage } from './calls.ts'
+import type { ReplicaUsage } from '../api/index.ts'
 import { PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 
 const WEB: ScaledSettings = { scale: null, max_connections: null, mode: 'http', sticky: null }
 const NOTHING = { arrived: 0, good: 0, failed: 0, inFlight: 0, excess: 0, queued: 0, tunnels: 0 }
-const USAGE: Usage = { downAfterMs: 20_000, measured: 1, cpu: 0, cpuWait: 0, backlog: 0 }
+const USAGE: ReplicaUsage = { downAfterMs: 20_000, measured: 1, cpu: 0, cpuWait: 0, backlog: 0 }
 
 function host(
   name: string,

@@ -1,10 +1,10 @@
+import type { ReplicaUsage, RequestOf } from '../api/index.ts'
 import { DOWN_AFTER_MS, sumOf } from '../base/index.ts'
 import type { Warning } from '../messages/index.ts'
 import type { Share } from '../placement/index.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
-import type { Counts, Usage, UsageRequest } from './calls.ts'
 import type { Demand } from './demand.ts'
-import type { OwnCounts } from './own-counts.ts'
+import type { Counts, OwnCounts } from './own-counts.ts'
 import { type Advice, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 
@@ -30,7 +30,7 @@ export class PoolScaler {
   #isCrowded = false
   readonly #otherCounts = new Map<string, { readonly counts: Counts; readonly at: number }>()
   /** The last answer of each host. */
-  readonly #usages = new Map<string, { readonly usage: Usage; readonly at: number }>()
+  readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
   /** The members whose number has been taken over. */
   #known: ReadonlySet<string> = new Set()
   /** The end of the last sleep. Undefined as soon as a server is up. */
@@ -98,7 +98,7 @@ export class PoolScaler {
     this.#otherCounts.set(balancer, { counts, at: this.#seconds })
   }
 
-  hearUsage(byHost: ReadonlyMap<string, Usage>): void {
+  hearUsage(byHost: ReadonlyMap<string, ReplicaUsage>): void {
     const { shares } = this.pool
     for (const [host, usage] of byHost) this.#usages.set(host, { usage, at: this.#seconds })
     // While no host lives, the last settings stay.
@@ -107,7 +107,7 @@ export class PoolScaler {
   }
 
   /** Returns the question for the hosts, if it is time for one. */
-  nextQuestion(): UsageRequest | undefined {
+  nextQuestion(): RequestOf<'GET /v1/usage'> | undefined {
     const { service } = this.pool
     const isQuiet = this.#usages.size > 0 && this.#seconds - this.#usedAt > QUIET_SECONDS
     const isDue = this.#seconds - this.#askedAt >= (isQuiet ? ASK_SECONDS.quiet : ASK_SECONDS.busy)
@@ -186,7 +186,7 @@ export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): bo
 
 /** Adds up the answers of the hosts. The replicas of a silent host count like the others. */
 function processorsOf(
-  byHost: ReadonlyMap<string, Usage>,
+  byHost: ReadonlyMap<string, ReplicaUsage>,
   shares: ReadonlyMap<string, Share>,
 ): Pick<Second, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
   const answers = [...byHost.values()]

@@ -1,19 +1,19 @@
 import { groupBy, Listeners, type Log, type Scope } from '../base/index.ts'
 import {
   balancerViewIn,
+  hostsOf,
   type NodeTags,
   otherBalancers,
-  type PeerQueries,
+  type PeerRequests,
   wantedTags,
 } from '../cluster/index.ts'
 import type { Balancer, ServerStatus } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import { type Metrics, NO_REQUESTS, type Sample, type ServerSample } from '../metrics/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
-import { COUNTS_CALL, type PoolCounts, POOLS_IN_CALL_MAX, USAGE_CALL } from './calls.ts'
 import type { Demand } from './demand.ts'
 import type { Overrides } from './overrides.ts'
-import { ownCountsOf } from './own-counts.ts'
+import { ownCountsOf, type PoolCounts } from './own-counts.ts'
 import { isUsed, PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 
@@ -21,7 +21,7 @@ interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
   readonly log: Log
   readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
-  readonly peers: PeerQueries
+  readonly peers: Pick<PeerRequests, 'askEach'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly overrides: Pick<Overrides, 'get'>
   readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
@@ -30,6 +30,9 @@ interface ScalingDeps {
   readonly onSettings: (listener: () => void) => () => void
   readonly isDeploying: (service: string) => boolean
 }
+
+/** A later answer is of no use, because the next request is under way. */
+const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
 
 /**
  * Runs the rule on a balancer, and announces the wanted numbers in its tags. While no pool is scaled, it
@@ -60,7 +63,6 @@ export class Scaling {
         if (scaling.#scalers.get(pool)?.wake() === true) scaling.#announce()
       }),
     )
-    scope.defer(deps.peers.answer(COUNTS_CALL, ({ balancer, pools }) => scaling.#hear(balancer, pools)))
     scaling.#findPools()
     return scaling
   }
@@ -79,6 +81,12 @@ export class Scaling {
   raiseTo(pool: string, replicas: number): void {
     this.#scalers.get(pool)?.raiseTo(replicas)
     this.#announce()
+  }
+
+  /** Takes one second of another balancer's traffic. */
+  hearCounts(balancer: string, pools: readonly PoolCounts[]): void {
+    if (otherBalancers(this.#deps.serf).includes(balancer))
+      for (const counts of pools) this.#scalers.get(counts.pool)?.hearCounts(balancer, counts)
   }
 
   warnings(): Warning[] {
@@ -149,27 +157,20 @@ export class Scaling {
   #askHosts(scaler: PoolScaler): void {
     const request = scaler.nextQuestion()
     if (request === undefined) return
-    this.#deps.peers
-      .askHosts(USAGE_CALL, request.service, request)
-      .then(answers => scaler.hearUsage(answers))
-      .catch(() => undefined) // gossip has stopped
+    const { serf, peers } = this.#deps
+    void peers.askEach(hostsOf(serf, request.service), 'GET /v1/usage', request, {
+      ...ASKING,
+      onAnswer: (host, usage) => scaler.hearUsage(new Map([[host, usage]])),
+    })
   }
 
+  /** A balancer with traffic tells the others. They do not ask, so a quiet site causes no requests. */
   #tellBalancers(all: readonly PoolCounts[]): void {
     const { serf, peers } = this.#deps
-    const news = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))
+    const pools = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))
     this.#usedPools = new Set(all.filter(isUsed).map(({ pool }) => pool))
-    if (otherBalancers(serf).length === 0) return
-    for (let index = 0; index < news.length; index += POOLS_IN_CALL_MAX) {
-      const pools = news.slice(index, index + POOLS_IN_CALL_MAX)
-      peers.askBalancers(COUNTS_CALL, { balancer: serf.local().name, pools }).catch(() => undefined)
-    }
-  }
-
-  #hear(balancer: string, pools: readonly PoolCounts[]): Promise<boolean> {
-    if (otherBalancers(this.#deps.serf).includes(balancer))
-      for (const counts of pools) this.#scalers.get(counts.pool)?.hearCounts(balancer, counts)
-    return Promise.resolve(true)
+    const body = { balancer: serf.local().name, pools }
+    if (pools.length > 0) void peers.askEach(otherBalancers(serf), 'POST /v1/counts', { body }, ASKING)
   }
 
   #announce(): void {

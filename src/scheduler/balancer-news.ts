@@ -1,9 +1,10 @@
+import type { Handlers, OutlierOpinion } from '../api/index.ts'
 import { formatAddress, groupBy, type Scope } from '../base/index.ts'
-import { downTags, drainsTags, type NodeTags, type PeerQueries, sharesIn } from '../cluster/index.ts'
+import { downTags, drainsTags, type NodeTags, sharesIn } from '../cluster/index.ts'
 import { type DrainRecord, isListed, memberOf, type Source } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
-import { IN_TRAFFIC_CALL, inTrafficText } from './in-traffic.ts'
-import { type Opinion, OPINION_CALL, outlierEntry } from './outliers.ts'
+import { serversInTraffic } from './in-traffic.ts'
+import { outlierEntry } from './outliers.ts'
 
 /** A balancer's pools, as far as the hosts of replicas must know them. */
 type Pools = readonly { readonly name: string; readonly servers: readonly Server[] }[]
@@ -19,12 +20,11 @@ interface Server {
 
 interface NewsDeps {
   readonly serf: Engine
-  readonly peers: Pick<PeerQueries, 'answer'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly pools: () => Pools
   readonly hasOutliers: () => boolean
   /** @param endpoint `ip:port` */
-  readonly opinionOf: (pool: string, endpoint: string) => Opinion
+  readonly opinionOf: (pool: string, endpoint: string) => OutlierOpinion
   readonly drains: () => readonly DrainRecord[]
   /** Calls the listener when pools or drains change. @returns a function that removes the listener */
   readonly onChange: (listener: () => void) => () => void
@@ -32,20 +32,9 @@ interface NewsDeps {
 
 /**
  * Tells the hosts of replicas, in a balancer's tags, which of them it has lost or found broken, and when operators' drains change.
- * Also answers which replicas get traffic, and what it thinks of a server.
  */
 export function announceLosses(deps: NewsDeps, scope: Scope): void {
-  const { serf, peers, tags, pools, opinionOf, drains, onChange } = deps
-  const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
-  scope.defer(peers.answer(IN_TRAFFIC_CALL, pool => Promise.resolve(inTrafficText(serversOf(pool)))))
-  scope.defer(
-    peers.answer(OPINION_CALL, ({ pool, host, port }) => {
-      const server = serversOf(pool).find(
-        server => !isListed(server) && memberOf(server) === host && server.port === port,
-      )
-      return Promise.resolve(opinionOf(pool, server === undefined ? '' : formatAddress(server)))
-    }),
-  )
+  const { serf, tags, pools, opinionOf, drains, onChange } = deps
   const announce = () => {
     const scaledPools = new Map(
       serf.members().flatMap(({ name, status, tags }) => {
@@ -68,6 +57,23 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
   scope.defer(onChange(announce))
   scope.defer(serf.onChange(announce))
   announce()
+}
+
+/** Returns the handlers by which a balancer tells hosts which replicas get traffic, and what it thinks of a server. */
+export function answerHosts({
+  pools,
+  opinionOf,
+}: Pick<NewsDeps, 'pools' | 'opinionOf'>): Partial<Handlers> {
+  const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
+  return {
+    'GET /v1/in-traffic': ({ pool }) => serversInTraffic(serversOf(pool)),
+    'GET /v1/outlier': ({ pool, host, port }) => {
+      const server = serversOf(pool).find(
+        server => !isListed(server) && memberOf(server) === host && server.port === port,
+      )
+      return opinionOf(pool, server === undefined ? '' : formatAddress(server))
+    },
+  }
 }
 
 /**

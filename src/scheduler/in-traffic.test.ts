@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
-import type { PeerQueries } from '../cluster/index.ts'
 import type { Engine } from '../serf/index.ts'
-import { InTraffic, inTrafficText } from './in-traffic.ts'
+import { InTraffic, serversInTraffic } from './in-traffic.ts'
 
 /** The host `a` in a ring with these balancers. Each has its servers' states by name, or is silent. */
 function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) {
@@ -18,15 +17,12 @@ function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) 
       port: Number(name.split(':')[1]),
       state,
     }))
-    return [[balancer, inTrafficText(servers)] as const]
+    return [[balancer, serversInTraffic(servers)] as const]
   })
   const inTraffic = new InTraffic({
     clock: { nowMs: () => time.nowMs },
     serf: { members: () => members, local: () => ({ name: 'a' }) } as unknown as Engine,
-    peers: { askBalancers: () => Promise.resolve(new Map(answers)) } as Pick<
-      PeerQueries,
-      'askBalancers'
-    >,
+    peers: { askEach: async () => ({ answers: new Map(answers) as never, failures: new Map() }) },
   })
   return { time, countOf: async (host: string) => (await inTraffic.ask('web'))(host) }
 }

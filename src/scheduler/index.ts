@@ -2,7 +2,7 @@
  * scheduler: runs this host's share of the replicas of each service with `scale`. It shows `placement`
  * the ring and this host, and lets the supervisor carry out the decisions. `scheduler.ts` is that loop.
  */
-export { announceLosses } from './balancer-news.ts'
+export { announceLosses, answerHosts } from './balancer-news.ts'
 export { SavedDrains } from './saved-state.ts'
 export { KnownDrains } from './known-drains.ts'
 export { replaceOutliers } from './outliers.ts'

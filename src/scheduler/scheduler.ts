@@ -15,7 +15,7 @@ import {
   NODES_ASKED_MAX,
   type NodeTags,
   peerOf,
-  type PeerQueries,
+  type Peers,
   SHARE_FIELD,
   shareTags,
 } from '../cluster/index.ts'
@@ -45,7 +45,7 @@ interface SchedulerDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
-  readonly peers: PeerQueries
+  readonly peers: Peers
   readonly supervisor: Supervisor
   readonly tags: NodeTags
   readonly journal: Pick<Journal, 'append'>

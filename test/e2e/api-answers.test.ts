@@ -164,6 +164,7 @@ async function read(socket: string): Promise<void> {
     'why',
     'harm',
     'routes',
+    'own-scale',
     'logs',
     'history',
   ] as const)
@@ -200,6 +201,10 @@ test('real agents answer each request with the fields of its schema, and with no
   await ask(lb, 'GET /v1/failures', { range: '10m' })
   await ask(lb, 'GET /v1/own-figures', { range: '10m' })
   await ask(lb, 'GET /v1/own-traffic', { servers: true })
+  await ask(lb, 'GET /v1/in-traffic', { pool: 'web' })
+  await ask(lb, 'GET /v1/outlier', { pool: 'web', host: server, port: 3000 })
+  await ask(lb, 'POST /v1/counts', { body: { balancer: 'other', pools: [] } })
+  await ask(web, 'GET /v1/usage', { service: 'jobs' })
   await ask(lb, 'GET /v1/hosts')
   await eventually(
     () => ask(lb, 'GET /v1/logs', { service: 'access' }),

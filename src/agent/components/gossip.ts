@@ -63,7 +63,7 @@ export async function startGossip(
   const peers = await startPeers(config, { ...host, serf, ring: keyring, backend }, scope)
   components.add({
     api: { 'GET /v1/members': () => ({ members: serf.members().map(memberReport) }) },
-    warnings: () => keyWarnings(config),
+    warnings: () => [...keyWarnings(config), ...peers.warnings()],
   })
   const { journal } = journalWriter
   return {

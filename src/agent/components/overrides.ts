@@ -28,10 +28,13 @@ interface ReplicaParts {
 export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: ReplicaParts): Overview {
   const { serf, journal, scope, components } = node
   const demands = scaling && (() => scaling.demands())
-  const detailOf = (name: string) =>
-    scheduler.problems().find(({ service }) => service === name)?.detail
-  const overview = new Overview({ ...node, overrides, demands, detailOf }, scope)
-  components.add({ api: scaleCommands({ ...node, overview, overrides }) })
+  const overview = new Overview({ ...node, overrides, demands, problems: () => scheduler.problems() })
+  components.add({
+    api: {
+      ...scaleCommands({ ...node, overview, overrides }),
+      'GET /v1/own-scale': () => overview.own(),
+    },
+  })
   const history = new NumberHistory(journal)
   const note = () =>
     history.note(hostsOf(serf).length > 0 || demands?.().length ? overview.known() : [])

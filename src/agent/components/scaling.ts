@@ -20,7 +20,8 @@ interface ScalingParts {
 export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | undefined {
   const { scope, components } = node
   const { balancing, configuring, overrides, deploys } = parts
-  scope.use(new HostUsage({ ...node, specs: () => configuring.inForce.services, findProcesses }))
+  const usage = new HostUsage({ ...node, specs: () => configuring.inForce.services, findProcesses })
+  components.add({ api: { 'GET /v1/usage': request => usage.answer(request) } })
   if (balancing === undefined) return undefined
   const { balancer, metrics } = balancing
   const deps = {
@@ -34,6 +35,14 @@ export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | 
     isDeploying: (service: string) => deploys.isRunning(service),
   }
   const scaling = Scaling.start(deps, scope)
-  components.add({ warnings: () => scaling.warnings() })
+  components.add({
+    api: {
+      'POST /v1/counts': ({ body }) => {
+        scaling.hearCounts(body.balancer, body.pools)
+        return { counts: 'noted' }
+      },
+    },
+    warnings: () => scaling.warnings(),
+  })
   return scaling
 }

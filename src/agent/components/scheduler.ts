@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import type { Overrides } from '../../scaling/index.ts'
-import { announceLosses, replaceOutliers, Scheduler } from '../../scheduler/index.ts'
+import { announceLosses, answerHosts, replaceOutliers, Scheduler } from '../../scheduler/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { readMemory } from '../drivers/usage.ts'
 import { HostMeter } from '../services/host-meter.ts'
@@ -48,12 +48,14 @@ export function reportLostHosts(node: NewNode, balancing: Balancing | undefined)
     const timeoutMs = balancing.settings().pools[pool]?.timeouts?.server ?? 0
     return { cause, isEjected: verdict?.isEjected === true, isAnswering, timeoutMs }
   }
+  const pools = () => balancer.status().pools
+  node.components.add({ api: answerHosts({ pools, opinionOf }) })
   announceLosses(
     {
       ...node,
       opinionOf,
       hasOutliers: () => balancer.hasOutliers(),
-      pools: () => balancer.status().pools,
+      pools,
       drains: () => drains.active(),
       onChange,
     },

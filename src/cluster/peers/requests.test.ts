@@ -92,3 +92,25 @@ test('a node that hangs, is gone or is unknown fails by itself', async () => {
     x: { code: 'API_NOT_THERE' },
   })
 })
+
+test('a request in the background causes a warning at once if it lacks the key', async () => {
+  await using scope = new Scope()
+  const { peers } = await twoAgents(scope, {}, {})
+  await peers.askEach(['b'], 'GET /v1/version', {}, { purpose: 'scale' })
+  expect(peers.warnings()).toMatchObject([{ code: 'cannot-ask', purpose: 'scale', node: 'b' }])
+})
+
+test('a closed port causes a warning after 30 s, until the node is no longer asked', async () => {
+  await using scope = new Scope()
+  const { peers, time } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1' }) })
+  const warningsAfterAsking = async (atMs: number) => {
+    time.nowMs = atMs
+    await peers.askEach(['gone', 'b'], 'GET /v1/version', {}, { purpose: 'scale' })
+    return peers.warnings()
+  }
+  expect(await warningsAfterAsking(0)).toEqual([])
+  expect(await warningsAfterAsking(29_000)).toEqual([])
+  expect(await warningsAfterAsking(30_000)).toMatchObject([{ node: 'gone' }])
+  time.nowMs = 91_000
+  expect(peers.warnings()).toEqual([])
+})

@@ -28,6 +28,8 @@ import {
   type Log,
   withTimeout,
 } from '../../base/index.ts'
+import type { Warning } from '../../messages/index.ts'
+import { Outages, type Purpose } from './outages.ts'
 
 const ASKED_AT_ONCE_MAX = 16
 /** The pause before a member is asked again after an invalid answer. */
@@ -38,6 +40,8 @@ const PAUSES_MAX = 1_000
 export interface AskEachOptions<Answer> extends AskOptions {
   /** Gets each answer at once, without a wait for slower nodes. If it throws, that is the node's failure. */
   readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
+  /** For a request in the background. If a node cannot be asked for long, or the key is missing, `warnings` says so. */
+  readonly purpose?: Purpose | undefined
 }
 
 /** Each asked node is in one of the two maps. */
@@ -64,6 +68,7 @@ export interface PeerRequests {
     request: RequestOf<E>,
     options?: AskEachOptions<AnswerOf<E>>,
   ): Promise<Replies<AnswerOf<E>>>
+  warnings(): Warning[]
 }
 
 interface RequestDeps {
@@ -80,6 +85,7 @@ interface RequestDeps {
 
 export function peerRequests(deps: RequestDeps): PeerRequests {
   const pauses = new Pauses(deps.clock)
+  const outages = new Outages(deps.clock)
   const ask: AskPeer = async (node, endpoint, request, options = {}) => {
     const answer =
       node === deps.node
@@ -90,16 +96,17 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
   return {
     canAsk: endpoint => deps.clients[keyFor(ROUTES[endpoint])] !== undefined,
     ask,
-    askEach(nodes, endpoint, request, { timeoutMs, signal: given, onAnswer } = {}) {
+    async askEach(nodes, endpoint, request, { timeoutMs, signal: given, onAnswer, purpose } = {}) {
       // Node warns if a signal has more than ten listeners.
       const signal = given && AbortSignal.any([given])
       if (signal !== undefined) setMaxListeners(0, signal)
-      return collectReplies(
-        nodes,
-        node => ask(node, endpoint, request, { timeoutMs, signal }),
-        onAnswer,
-      )
+      const askOne = (node: string) => ask(node, endpoint, request, { timeoutMs, signal })
+      const replies = await collectReplies(nodes, askOne, onAnswer)
+      if (purpose !== undefined)
+        for (const node of nodes) outages.note(purpose, node, replies.failures.get(node))
+      return replies
     },
+    warnings: () => outages.warnings(),
   }
 }
 

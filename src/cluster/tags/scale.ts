@@ -168,7 +168,7 @@ export function peerOf({ name, status, tags }: SerfMember): Peer {
 }
 
 /** Stands for a name where bytes are few. Two names can have the same hash. */
-export function shortHashOf(text: string, length = HASH_LENGTH): string {
+function shortHashOf(text: string, length = HASH_LENGTH): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, length)
 }
 

@@ -59,6 +59,9 @@ export async function scaleList(sources: Sources, shown: readonly Replicas[]): P
       ...facts.cluster.warnings
         .filter(warning => 'pool' in warning && warning.pool === replicas.pool && 'caller' in warning)
         .map(toSentence),
+      ...facts.cluster.warnings
+        .filter(warning => warning.code === 'cannot-ask' && warning.purpose === 'scale')
+        .map(toSentence),
     ],
   }))
   return { scale }

@@ -1,0 +1,51 @@
+import { InvalidAnswerError, KeyNeededError, PeerUnreachableError } from '../../api/index.ts'
+import type { Clock } from '../../base/index.ts'
+import type { Warning } from '../../messages/index.ts'
+
+type CannotAsk = Extract<Warning, { code: 'cannot-ask' }>
+
+/** The capability that needs a request. */
+export type Purpose = CannotAsk['purpose']
+
+/** Gossip finds a dead host sooner, so a host that fails for this long is alive. */
+const WARN_AFTER_MS = 30_000
+/** A node that nobody has asked for this long is no longer needed. */
+const FORGET_AFTER_MS = 60_000
+
+/** Nobody sees the error of a request in the background. This class turns such errors into warnings. */
+export class Outages {
+  readonly #clock: Pick<Clock, 'nowMs'>
+  readonly #outages = new Map<string, { warning: CannotAsk; warnsAtMs: number; lastMs: number }>()
+
+  constructor(clock: Pick<Clock, 'nowMs'>) {
+    this.#clock = clock
+  }
+
+  /** @param failure undefined: the node has answered */
+  note(purpose: Purpose, node: string, failure?: Error): void {
+    const key = `${purpose} ${node}`
+    const lacksKey = failure instanceof KeyNeededError
+    if (
+      !lacksKey &&
+      !(failure instanceof PeerUnreachableError || failure instanceof InvalidAnswerError)
+    )
+      return void this.#outages.delete(key)
+    const lastMs = this.#clock.nowMs()
+    this.#forgetOld()
+    const warnsAtMs = this.#outages.get(key)?.warnsAtMs ?? lastMs + (lacksKey ? 0 : WARN_AFTER_MS)
+    const warning = { code: 'cannot-ask', purpose, node, problem: failure.message } as const
+    this.#outages.set(key, { warning, warnsAtMs, lastMs })
+  }
+
+  /** Returns at most one warning for each purpose. */
+  warnings(): Warning[] {
+    this.#forgetOld()
+    const due = [...this.#outages.values()].filter(({ warnsAtMs, lastMs }) => lastMs >= warnsAtMs)
+    return [...new Map(due.map(({ warning }) => [warning.purpose, warning])).values()]
+  }
+
+  #forgetOld(): void {
+    const oldestMs = this.#clock.nowMs() - FORGET_AFTER_MS
+    for (const [key, { lastMs }] of this.#outages) if (lastMs < oldestMs) this.#outages.delete(key)
+  }
+}
