@@ -43,17 +43,20 @@ export class InvalidAnswerError extends MusterError {
   }
 }
 
-/** This agent lacks the key for asking other agents. Nothing was sent. */
+const NEEDED = {
+  ring: 'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT',
+  balancer:
+    'balancers ask each other for this only with a balancer key. Make one with muster keygen, and write it as cluster.balancer_key into muster.yaml of every balancer',
+  port: 'agents ask each other only with a ring key and api.peer_port, and this agent has no such port. Set the same one on every host, usually 7947',
+}
+
+/** This agent lacks the key for asking other agents, or may not use it. Nothing was sent. */
 export class KeyNeededError extends MusterError {
   readonly code = 'API_KEY_NEEDED'
-  readonly key: 'ring' | 'balancer'
-  constructor(key: 'ring' | 'balancer') {
-    super(
-      key === 'ring'
-        ? 'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT'
-        : 'balancers ask each other for this only with a balancer key. Make one with muster keygen, and write it as cluster.balancer_key into muster.yaml of every balancer',
-    )
-    this.key = key
+  readonly missing: keyof typeof NEEDED
+  constructor(missing: keyof typeof NEEDED) {
+    super(NEEDED[missing])
+    this.missing = missing
   }
 }
 

@@ -91,8 +91,9 @@ export async function startPeers(
     ring: clientFor(ring),
     balancer: clientFor(ring && balancerKey && { keys: [balancerKey] }),
   }
+  const missing = ring === undefined ? 'ring' : api.peer_port === false ? 'port' : 'balancer'
   return {
-    ...peerRequests({ clock, log, node: serf.local().name, backend, addressOf, clients }),
+    ...peerRequests({ clock, log, node: serf.local().name, backend, addressOf, clients, missing }),
     ...peerQueries({ serf, clock, log }),
     balancerStreams,
   }

@@ -69,7 +69,7 @@ test('an agent without a key can ask itself, and says that it needs the key for 
   const { peers } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1' }) }, {})
   const { answers, failures } = await peers.askEach(['a', 'b'], 'GET /v1/version', {})
   expect([...answers]).toEqual([['a', { version: '1' }]])
-  expect([...failures]).toMatchObject([['b', { code: 'API_KEY_NEEDED', key: 'ring' }]])
+  expect([...failures]).toMatchObject([['b', { code: 'API_KEY_NEEDED', missing: 'ring' }]])
 })
 
 test('a request for balancers uses the balancer key', async () => {
@@ -79,7 +79,7 @@ test('a request for balancers uses the balancer key', async () => {
     return await peers.ask('b', 'GET /v1/certificates', {})
   }
   expect(await ask({ ring: RING_KEY, balancer: BALANCER_KEY })).toEqual({ node: 'b' })
-  await expect(ask({ ring: RING_KEY })).rejects.toMatchObject({ key: 'balancer' })
+  await expect(ask({ ring: RING_KEY })).rejects.toMatchObject({ missing: 'balancer' })
 })
 
 test('a node that hangs, is gone or is unknown fails by itself', async () => {

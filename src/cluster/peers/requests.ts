@@ -81,6 +81,8 @@ interface RequestDeps {
   readonly addressOf: (node: string) => Address
   /** One client for each key that this agent has. */
   readonly clients: Readonly<Record<'ring' | 'balancer', PeerClient | undefined>>
+  /** The reason why a client is undefined. */
+  readonly missing: KeyNeededError['missing']
 }
 
 export function peerRequests(deps: RequestDeps): PeerRequests {
@@ -144,7 +146,7 @@ function askSelf<E extends PeerEndpoint>(
 }
 
 async function askOther<E extends PeerEndpoint>(
-  { addressOf, clients }: RequestDeps,
+  { addressOf, clients, missing }: RequestDeps,
   node: string,
   endpoint: E,
   request: RequestOf<E>,
@@ -153,7 +155,7 @@ async function askOther<E extends PeerEndpoint>(
   const route: Route = ROUTES[endpoint]
   const address = addressOf(node)
   const client = clients[keyFor(route)]
-  if (client === undefined) throw new KeyNeededError(clients.ring ? 'balancer' : 'ring')
+  if (client === undefined) throw new KeyNeededError(missing)
   const answer = await client.send(node, address, toRawRequest(endpoint, request), options)
   return await checkAnswer(route, answer, node)
 }
