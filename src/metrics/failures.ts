@@ -1,5 +1,5 @@
 /** Failed requests, grouped by what they have in common. Visitors choose the paths, so all of it is limited. */
-import { count, oneOf, optional, row, text, validated } from '../codec/index.ts'
+import * as z from 'zod'
 import type { AccessRecord } from '../haproxy/index.ts'
 import { FAILURE_CODES, type FailureCode } from '../messages/index.ts'
 
@@ -44,20 +44,47 @@ const CODES: Readonly<Record<string, FailureCode>> = {
  */
 export const GRPC_FAULTS = [2, 13, 14, 15]
 
-export const TIME = validated((json): json is number => Number.isSafeInteger(json) && Number(json) >= 0)
+const SERVER_LENGTH_MAX = 256
+const whole = z.int().min(0)
+const shown = z
+  .string()
+  .refine(text => text.length <= PATH_LENGTH_MAX && text.search(ODD_CHARACTERS) < 0)
 
-const isShown = (json: unknown): json is string =>
-  typeof json === 'string' && json.length <= PATH_LENGTH_MAX && json.search(ODD_CHARACTERS) < 0
+/** Writes a failure as a list of its values, which is a third as long as an object. */
+export function failureJson({ code, status, method, path, server, count, lastMs }: Failure) {
+  return [
+    code,
+    status ?? null,
+    method,
+    path,
+    server?.slice(0, SERVER_LENGTH_MAX) ?? null,
+    Math.floor(count),
+    lastMs,
+  ]
+}
 
-export const FAILURE = row<Failure>({
-  code: oneOf(FAILURE_CODES),
-  status: optional(count(), 0),
-  method: validated(isShown),
-  path: validated(isShown),
-  server: optional(text(), 0),
-  count: count(),
-  lastMs: TIME,
-})
+/** Reads the result of `failureJson`. */
+export const FailureJson = z
+  .tuple([
+    z.enum(FAILURE_CODES),
+    whole.nullable(),
+    shown,
+    shown,
+    z.string().max(SERVER_LENGTH_MAX).nullable(),
+    whole,
+    whole,
+  ])
+  .transform(
+    ([code, status, method, path, server, count, lastMs]): Failure => ({
+      code,
+      status: status ?? undefined,
+      method,
+      path,
+      server: server ?? undefined,
+      count,
+      lastMs,
+    }),
+  )
 
 /** Tells whether the client has given up before any answer came. HAProxy logs 400 or no status for that. */
 export function isAbandoned({ ending, status, durationMs }: AccessRecord): boolean {

@@ -2,7 +2,7 @@
  * Answer times as counts in buckets. Histograms can be added, over time and over balancers. Medians cannot.
  * Bucket `n` ends at `2^(n/4)` ms, so its middle is at most 9 % away from each of its times.
  */
-import { INVALID, type JsonField } from '../codec/index.ts'
+import * as z from 'zod'
 
 /** The number of answers by bucket. One line of a sampled log stands for several answers. */
 export type Histogram = Map<number, number>
@@ -40,21 +40,24 @@ export function percentilesOf(histogram: Histogram): { medianMs: number; p95Ms: 
   return all === 0 ? undefined : { medianMs: msAt(0.5), p95Ms: msAt(0.95) }
 }
 
-/** Written as the first bucket, and then the count of each bucket up to the last. */
-export const HISTOGRAM: JsonField<Histogram> = {
-  write(histogram) {
-    if (histogram.size === 0) return []
-    const [first, last] = [Math.min(...histogram.keys()), Math.max(...histogram.keys())]
-    const countAt = (_: unknown, index: number) => Math.round(histogram.get(first + index) ?? 0)
-    return [first, ...Array.from({ length: last - first + 1 }, countAt)]
-  },
-  read(json) {
-    if (!Array.isArray(json) || json.length > BUCKET_MAX + 2) return INVALID
-    if (!json.every(value => Number.isSafeInteger(value) && value >= 0)) return INVALID
-    const [first = 0, ...counts] = json as number[]
-    if (first + counts.length > BUCKET_MAX + 1) return INVALID
+/** Writes the first bucket, and then the count of each bucket up to the last. */
+export function histogramJson(histogram: Histogram): number[] {
+  if (histogram.size === 0) return []
+  const [first, last] = [Math.min(...histogram.keys()), Math.max(...histogram.keys())]
+  const countAt = (_: unknown, index: number) => Math.round(histogram.get(first + index) ?? 0)
+  return [first, ...Array.from({ length: last - first + 1 }, countAt)]
+}
+
+/** Reads the result of `histogramJson`. A week has millions of counts, so one function checks them. */
+export const HistogramJson = z
+  .custom<number[]>(
+    json =>
+      Array.isArray(json) &&
+      json.every(value => Number.isSafeInteger(value) && value >= 0) &&
+      ((json as number[])[0] ?? 0) + json.length <= BUCKET_MAX + 2,
+  )
+  .transform(([first = 0, ...counts]) => {
     const histogram: Histogram = new Map()
     for (const [index, count] of counts.entries()) if (count > 0) histogram.set(first + index, count)
     return histogram
-  },
-}
+  })

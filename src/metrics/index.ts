@@ -4,8 +4,22 @@
  * nothing, and judges nothing.
  */
 export { AccessLogReader } from './access-log-reader.ts'
-export { FAILURE, type Failure, isAbandoned, isFailedCall, mergeFailures, TIME } from './failures.ts'
-export { addTo, countUpTo, HISTOGRAM, type Histogram, percentilesOf } from './histogram.ts'
+export {
+  type Failure,
+  FailureJson,
+  failureJson,
+  isAbandoned,
+  isFailedCall,
+  mergeFailures,
+} from './failures.ts'
+export {
+  addTo,
+  countUpTo,
+  type Histogram,
+  HistogramJson,
+  histogramJson,
+  percentilesOf,
+} from './histogram.ts'
 export { Metrics } from './metrics.ts'
 export {
   type BackupServer,

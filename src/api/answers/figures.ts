@@ -98,5 +98,6 @@ export const FailureList = z.object({
 export type FailureList = Infer<typeof FailureList>
 
 export const PeerFigures = z
-  .array(z.unknown())
+  .looseObject({})
   .describe('Counts and histograms in a short form. Only agents read it.')
+export type PeerFigures = Infer<typeof PeerFigures>

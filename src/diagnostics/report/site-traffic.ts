@@ -1,18 +1,21 @@
+import * as z from 'zod'
 import {
   type FailureList,
   type FigureHistory,
   type Figures,
   NotFoundError,
+  type PeerFigures,
   type ReportPool,
   type TrafficSample,
 } from '../../api/index.ts'
 import { groupBy, sleep, sumOf } from '../../base/index.ts'
-import { count, mapOf, optional, row, type RowOf, validated } from '../../codec/index.ts'
 import { type Absence, absenceText } from '../../messages/index.ts'
 import {
   addTo,
   countUpTo,
-  HISTOGRAM,
+  type Histogram,
+  HistogramJson,
+  histogramJson,
   type Metrics,
   NO_TRAFFIC,
   percentilesOf,
@@ -21,11 +24,11 @@ import {
 } from '../../metrics/index.ts'
 import { type AskDeps, askBalancer, askForFigures, otherBalancersOf } from '../traffic/ask-balancers.ts'
 import { type AllFigures, failuresOf, historyOf } from '../traffic/site-figures.ts'
-import { addTally, ALL, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
+import { addTally, ALL, count, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
 import {
   type FigureQuery,
-  OWN_FIGURES,
   type OwnFigures,
+  ownFiguresJson,
   type TrafficStore,
 } from '../traffic/traffic-store.ts'
 import { Timeline } from './timeline.ts'
@@ -38,26 +41,37 @@ export interface SiteTrafficDeps extends AskDeps {
 }
 
 const SERVERS_MAX = 20_000
-const RATE = validated((json): json is number => typeof json === 'number' && json >= 0 && json < 1e9)
+const rate = z.number().min(0).max(1e12)
 
-/** The times of the newest answers, and the length of the time in which they came. */
-const WINDOW = row({ times: HISTOGRAM, windowMs: count() })
+/** One second of a pool or server. */
+interface Part extends Omit<Figures, 'times'> {
+  /** The times of the newest answers, and the length of the time in which they came. */
+  readonly window?: { readonly times: Histogram; readonly windowMs: number } | undefined
+}
 
-const PART = row({
-  requests: RATE,
-  failed: RATE,
-  waiting: count(),
-  answerMs: optional(count(), -1),
-  window: optional(WINDOW, 0),
-})
-type Part = RowOf<typeof PART>
+/** A list of values is short, so the seconds of the last hour need little memory. */
+const PartJson: z.ZodType<Part> = z
+  .tuple([rate, rate, count, count.nullable(), z.tuple([HistogramJson, count]).nullable()])
+  .transform(([requests, failed, waiting, answerMs, window]) => ({
+    requests,
+    failed,
+    waiting,
+    answerMs: answerMs ?? undefined,
+    window: window === null ? undefined : { times: window[0], windowMs: window[1] },
+  }))
+
+const partsByName = (sizeMax: number) =>
+  z
+    .array(z.tuple([z.string(), PartJson]))
+    .max(sizeMax)
+    .transform(parts => new Map(parts))
 
 /** One second of one balancer. `pools` also has `ALL`. The keys of `servers` are their ids. */
-const OWN_TRAFFIC = row({
-  pools: mapOf(PART, POOLS_MAX),
-  servers: optional(mapOf(PART, SERVERS_MAX), 0),
+const OwnTraffic = z.object({
+  pools: partsByName(POOLS_MAX),
+  servers: partsByName(SERVERS_MAX).optional(),
 })
-type OwnTraffic = RowOf<typeof OWN_TRAFFIC>
+type OwnTraffic = z.output<typeof OwnTraffic>
 
 /** Nobody waits longer for another balancer. Its answer may still come. */
 const WAIT_MS = 700
@@ -95,7 +109,7 @@ export class SiteTraffic {
     this.#deps.store.add(slotOf(reading))
     if (Math.abs(atMs - this.#keptAtMs) < PAST.pauseMs) return
     this.#keptAtMs = atMs
-    const json = JSON.stringify(OWN_TRAFFIC.write(this.#own(reading, true)))
+    const json = JSON.stringify(ownTrafficJson(this.#own(reading, true)))
     this.#past.add(atMs, { atMs, json }, json.length)
   }
 
@@ -145,29 +159,35 @@ export class SiteTraffic {
           [
             name,
             absence ??
-              (await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OWN_TRAFFIC)),
+              (await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OwnTraffic)),
           ] as const,
       ),
     )
     const json = this.#keptAt(atMs)
-    const own = json === undefined ? 'unmeasured' : (OWN_TRAFFIC.read(json) as OwnTraffic)
+    const own = json === undefined ? 'unmeasured' : OwnTraffic.parse(json)
     const sample = this.#sampleOf(atMs, own, others)
     return Object.keys(sample.balancers).length === 0 ? undefined : sample
   }
 
   /** Answers `GET /v1/own-traffic`. @throws NotFoundError if nothing was measured */
-  ownTraffic({ ago, servers }: { ago?: number | undefined; servers?: boolean | undefined }): unknown[] {
+  ownTraffic({
+    ago,
+    servers,
+  }: {
+    ago?: number | undefined
+    servers?: boolean | undefined
+  }): PeerFigures {
     const answer =
       ago === undefined
-        ? this.#reading && OWN_TRAFFIC.write(this.#own(this.#reading, servers === true))
+        ? this.#reading && ownTrafficJson(this.#own(this.#reading, servers === true))
         : this.#keptAt(this.#deps.clock.wallMs() - ago)
     if (answer === undefined) throw new NotFoundError('nothing was measured then')
-    return answer as unknown[]
+    return answer as PeerFigures
   }
 
   /** Answers `GET /v1/own-figures`. */
-  async ownFigures(query: FigureQuery): Promise<unknown[]> {
-    return OWN_FIGURES.write(await this.#ownFigures(query)) as unknown[]
+  async ownFigures(query: FigureQuery): Promise<PeerFigures> {
+    return ownFiguresJson(await this.#ownFigures(query))
   }
 
   /** Asks all balancers, also this one. */
@@ -195,7 +215,7 @@ export class SiteTraffic {
     const isNew = last !== undefined && this.#deps.clock.nowMs() - last.atMs < ANSWER_VALID_MS
     const known = isNew && typeof last.answer === 'object' ? last.answer.servers : undefined
     const request = { servers: withServers || known === undefined }
-    const answer = await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OWN_TRAFFIC)
+    const answer = await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OwnTraffic)
     if (answer === 'silent') return // its last answer holds for a moment
     const whole = typeof answer === 'string' ? answer : { ...answer, servers: answer.servers ?? known }
     this.#heard.set(name, { answer: whole, atMs: this.#deps.clock.nowMs() })
@@ -262,6 +282,24 @@ export class SiteTraffic {
     const kept = this.#past.at(atMs)
     return kept && atMs - kept.atMs < 2 * PAST.pauseMs ? JSON.parse(kept.json) : undefined
   }
+}
+
+/** Writes a second so that the schema `OwnTraffic` can read it. */
+function ownTrafficJson({ pools, servers }: OwnTraffic) {
+  const jsonOf = (parts: ReadonlyMap<string, Part>, sizeMax: number) =>
+    [...parts]
+      .slice(0, sizeMax)
+      .map(([name, { requests, failed, waiting, answerMs, window }]) => [
+        name,
+        [
+          requests,
+          failed,
+          Math.floor(waiting),
+          answerMs === undefined ? null : Math.floor(answerMs),
+          window === undefined ? null : [histogramJson(window.times), Math.floor(window.windowMs)],
+        ],
+      ])
+  return { pools: jsonOf(pools, POOLS_MAX), servers: servers && jsonOf(servers, SERVERS_MAX) }
 }
 
 /** @param parts one of each balancer */

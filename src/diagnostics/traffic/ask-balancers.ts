@@ -1,4 +1,5 @@
 /** Asks other balancers for their figures. Their answers can be anything. */
+import * as z from 'zod'
 import {
   InvalidAnswerError,
   type MissingBalancer,
@@ -7,11 +8,10 @@ import {
 } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
 import { isBalancer, type PeerRequests } from '../../cluster/index.ts'
-import { INVALID, type JsonField } from '../../codec/index.ts'
 import { type Absence, absenceText } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { AllFigures } from './site-figures.ts'
-import { type FigureQuery, OWN_FIGURES, type OwnFigures } from './traffic-store.ts'
+import { type FigureQuery, OwnFigures } from './traffic-store.ts'
 
 export interface AskDeps {
   readonly clock: Clock
@@ -51,11 +51,11 @@ export async function askBalancer<
   name: string,
   endpoint: E,
   request: RequestOf<E>,
-  field: JsonField<T>,
+  schema: z.ZodType<T>,
 ): Promise<T | Absence> {
   try {
-    const answer = field.read(await peers.ask(name, endpoint, request, { timeoutMs: ANSWER_MS_MAX }))
-    return answer === INVALID ? 'invalid' : answer
+    const answer = await peers.ask(name, endpoint, request, { timeoutMs: ANSWER_MS_MAX })
+    return z.validate(schema, answer) ? schema.parse(answer) : 'invalid'
   } catch (failure) {
     if (failure instanceof InvalidAnswerError) return 'invalid'
     return failure instanceof NotFoundError ? 'unmeasured' : 'silent'
@@ -71,7 +71,7 @@ export async function askForFigures(
   const untilMs = Math.round(deps.clock.wallMs())
   const asked = otherBalancersOf(deps).map(
     ({ name, absence }) =>
-      [name, absence ?? askBalancer(deps, name, 'GET /v1/own-figures', query, OWN_FIGURES)] as const,
+      [name, absence ?? askBalancer(deps, name, 'GET /v1/own-figures', query, OwnFigures)] as const,
   )
   const answers = new Map<string, OwnFigures>(own && [[deps.serf.local().name, await own]])
   const missing: MissingBalancer[] = []

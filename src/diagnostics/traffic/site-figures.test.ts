@@ -4,12 +4,11 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Range } from '../../api/index.ts'
 import { silentLog, systemClock } from '../../base/index.ts'
-import { INVALID } from '../../codec/index.ts'
 import type { Failure } from '../../metrics/index.ts'
 import { bucketOf } from '../../metrics/histogram.ts'
 import { failuresOf, historyOf } from './site-figures.ts'
 import { ALL } from './slot.ts'
-import { OWN_FIGURES, TrafficStore } from './traffic-store.ts'
+import { OwnFigures, ownFiguresJson, TrafficStore } from './traffic-store.ts'
 
 const MINUTE_MS = 60_000
 const DAY_MS = 1_440 * MINUTE_MS
@@ -64,8 +63,8 @@ async function allOf(range: Range, ...counters: Counter[]) {
   const query = { range, pool: 'web', each: true }
   const answers = new Map()
   for (const [index, { store }] of counters.entries()) {
-    const json = JSON.stringify(OWN_FIGURES.write(await store.figures(query)))
-    answers.set(`lb-${index + 1}`, OWN_FIGURES.read(JSON.parse(json)))
+    const json = JSON.stringify(ownFiguresJson(await store.figures(query)))
+    answers.set(`lb-${index + 1}`, OwnFigures.parse(JSON.parse(json)))
   }
   return { query, untilMs: counters[0]?.wallMs ?? 0, answers, missing: [] }
 }
@@ -166,10 +165,16 @@ test('a disk that takes no figures is named', async () => {
 })
 
 test('figures from a member are refused if they have a wrong form, or control characters', () => {
-  const answerWith = (tally: unknown) =>
-    OWN_FIGURES.read([1, -1, [], [], [1, 1, 0, [['web', tally]]], []])
-  expect(answerWith([1, 1, 0, [], [['closed', 502, 'GET', '/', 0, 1, 1]]])).not.toBe(INVALID)
-  expect(answerWith([1, 1, 0, [], [['closed', 502, 'GET', '/\u001b[2J', 0, 1, 1]]])).toBe(INVALID)
-  expect(answerWith([1, 1, 0, [1e9, 1], []])).toBe(INVALID)
-  expect(answerWith([-1, 1, 0, [], []])).toBe(INVALID)
+  const accepts = (tally: unknown[]) =>
+    OwnFigures.safeParse({
+      untilMs: 1,
+      steps: [],
+      shortSteps: [],
+      whole: [1, 1, false, [['web', ...tally]]],
+      lacks: [],
+    }).success
+  expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/', null, 1, 1]]])).toBe(true)
+  expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/\u001b[2J', null, 1, 1]]])).toBe(false)
+  expect(accepts([1, 1, 0, [1e9, 1], []])).toBe(false)
+  expect(accepts([-1, 1, 0, [], []])).toBe(false)
 })

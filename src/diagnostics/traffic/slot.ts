@@ -1,13 +1,14 @@
 /** The traffic of one balancer in one step of time. Slots can be added. They are the same on disk and between agents. */
-import { count, flag, listOf, mapOf, row } from '../../codec/index.ts'
+import * as z from 'zod'
 import {
   addTo,
-  FAILURE,
   type Failure,
-  HISTOGRAM,
+  FailureJson,
+  failureJson,
   type Histogram,
+  HistogramJson,
+  histogramJson,
   mergeFailures,
-  TIME,
 } from '../../metrics/index.ts'
 
 /** The requests of a pool, or of several. */
@@ -39,32 +40,41 @@ const FAILURES_MAX = 64
 /** The same in a written slot. Its pools share `together`. */
 const WRITTEN_FAILURES = { min: 4, max: 24, together: 96 }
 
-const TALLY = row<Tally>({
-  requests: count(),
-  failed: count(),
-  waiting: count(),
-  times: HISTOGRAM,
-  failures: listOf(FAILURE, FAILURES_MAX),
-})
+export const count = z.int().min(0)
 
-const FIELDS = row<Slot>({
-  atMs: TIME,
-  measuredMs: count(),
-  isSampled: flag,
-  pools: mapOf(TALLY, POOLS_MAX),
-})
+const TallyJson = z
+  .tuple([z.string(), count, count, count, HistogramJson, z.array(FailureJson).max(FAILURES_MAX)])
+  .transform(([pool, requests, failed, waiting, times, failures]): [string, Tally] => [
+    pool,
+    { requests, failed, waiting, times, failures },
+  ])
 
-export const SLOT: typeof FIELDS = {
-  read: FIELDS.read,
-  write(slot) {
-    const { min, max, together } = WRITTEN_FAILURES
-    const failing = [...slot.pools.values()].filter(({ failures }) => failures.length > 0).length
-    const share = Math.min(max, Math.max(min, Math.floor(together / failing)))
-    const pools = [...slot.pools].map(
-      ([pool, tally]) => [pool, { ...tally, failures: mergeFailures(tally.failures, share) }] as const,
-    )
-    return FIELDS.write({ ...slot, pools: new Map(pools) })
-  },
+/** Reads the result of `slotJson`. */
+export const SlotJson = z
+  .tuple([count, count, z.boolean(), z.array(TallyJson).max(POOLS_MAX)])
+  .transform(
+    ([atMs, measuredMs, isSampled, pools]): Slot => ({
+      atMs,
+      measuredMs,
+      isSampled,
+      pools: new Map(pools),
+    }),
+  )
+
+/** Writes a slot as lists of values. With the names of the fields, a week would not fit into the files. */
+export function slotJson({ atMs, measuredMs, isSampled, pools }: Slot): unknown[] {
+  const { min, max, together } = WRITTEN_FAILURES
+  const failing = [...pools.values()].filter(({ failures }) => failures.length > 0).length
+  const share = Math.min(max, Math.max(min, Math.floor(together / failing)))
+  const tallies = [...pools]
+    .slice(0, POOLS_MAX)
+    .map(([pool, { requests, failed, waiting, times, failures }]) => [
+      pool,
+      ...[requests, failed, waiting].map(Math.floor),
+      histogramJson(times),
+      mergeFailures(failures, share).map(failureJson),
+    ])
+  return [atMs, Math.floor(measuredMs), isSampled, tallies]
 }
 
 export function emptySlot(atMs: number): Slot {

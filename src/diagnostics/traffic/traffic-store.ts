@@ -1,11 +1,20 @@
 /** Keeps a week of this balancer's traffic on disk. docs/decisions/0039 has the reasons. */
 import { join } from 'node:path'
+import * as z from 'zod'
 import type { Range } from '../../api/index.ts'
 import { type Clock, type Log, messageOf } from '../../base/index.ts'
-import { INVALID, listOf, oneOf, optional, row, type RowOf } from '../../codec/index.ts'
-import { TIME } from '../../metrics/index.ts'
 import { LineFiles } from './drivers/line-files.ts'
-import { addSlot, ALL, emptySlot, SLOT, type Slot, startOfStep, type Tally } from './slot.ts'
+import {
+  addSlot,
+  ALL,
+  count,
+  emptySlot,
+  type Slot,
+  SlotJson,
+  slotJson,
+  startOfStep,
+  type Tally,
+} from './slot.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -25,20 +34,30 @@ const FILE_BYTES_MAX = 8 * 2 ** 20
 const SLOTS_MAX = 400
 
 /** The figures of one balancer for one question. */
-export const OWN_FIGURES = row({
+export const OwnFigures = z.object({
   /** The time of the answer, by that balancer's clock. */
-  untilMs: TIME,
+  untilMs: count,
   /** The time of its oldest figures. Before it, nothing is missing: the balancer may be new. */
-  sinceMs: optional(TIME, -1),
+  sinceMs: count.optional(),
   /** One slot for each step, with only the pool of the question, and without failures. */
-  steps: listOf(SLOT, SLOTS_MAX),
+  steps: z.array(SlotJson).max(SLOTS_MAX),
   /** One slot for each short step, with the counts of all pools. Empty unless they are asked for. */
-  shortSteps: listOf(SLOT, SLOTS_MAX),
+  shortSteps: z.array(SlotJson).max(SLOTS_MAX),
   /** The whole range. */
-  whole: SLOT,
-  lacks: listOf(oneOf(['log-off', 'log-unknown', 'unsaved'] as const), 3),
+  whole: SlotJson,
+  lacks: z.array(z.enum(['log-off', 'log-unknown', 'unsaved'])).max(3),
 })
-export type OwnFigures = RowOf<typeof OWN_FIGURES>
+export type OwnFigures = z.output<typeof OwnFigures>
+
+/** Writes figures so that the schema `OwnFigures` can read them. */
+export function ownFiguresJson({ steps, shortSteps, whole, ...rest }: OwnFigures) {
+  return {
+    ...rest,
+    steps: steps.map(slotJson),
+    shortSteps: shortSteps.map(slotJson),
+    whole: slotJson(whole),
+  }
+}
 
 export interface FigureQuery {
   readonly range: Range
@@ -176,7 +195,7 @@ function countsOf(tally: Tally): Tally {
 }
 
 function lineOf(slot: Slot): string {
-  return JSON.stringify(SLOT.write(slot))
+  return JSON.stringify(slotJson(slot))
 }
 
 /** A line begins with its time, so most lines need not be parsed. @returns NaN for a damaged line */
@@ -187,8 +206,7 @@ function timeIn(line: string): number {
 /** @returns undefined for a damaged line */
 function slotIn(line: string): Slot | undefined {
   try {
-    const slot = SLOT.read(JSON.parse(line))
-    return slot === INVALID ? undefined : slot
+    return SlotJson.parse(JSON.parse(line))
   } catch {
     return undefined
   }
