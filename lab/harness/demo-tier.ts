@@ -1,4 +1,5 @@
 /** The tier that `muster demo` and the scenarios of `muster prove` act on. */
+import { randomBytes } from 'node:crypto'
 import {
   copyFileSync,
   existsSync,
@@ -67,6 +68,7 @@ export class DemoTier extends Tier {
   readonly servers: DemoServer[] = []
   readonly #config: DemoConfig
   readonly #clock: Clock
+  readonly #ringKey = randomBytes(32).toString('base64')
   #balancer: TierAgent | undefined
   #nextHost = 2
   #template: TierTemplate = 'slots'
@@ -404,8 +406,9 @@ export class DemoTier extends Tier {
 
   /** The section `cluster` of an agent: its own gossip, or the Serf agent of its host. */
   #clusterOf(host: number): object {
-    if (this.#config.engine === 'serf') return { engine: 'serf', bind: undefined }
-    return { rpc: false, join: host === 1 ? [] : [this.gossip(1)] }
+    const encrypt = this.#ringKey
+    if (this.#config.engine === 'serf') return { engine: 'serf', bind: undefined, encrypt }
+    return { encrypt, rpc: false, join: host === 1 ? [] : [this.gossip(1)] }
   }
 
   #startSerf(name: string, host: number): TestProcess {

@@ -79,7 +79,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
 
   // The node.
   const node = await startGossip(host, journalWriter, supervisor, tags)
-  const overrides = await keepOverrides(node)
+  const overrides = keepOverrides(node)
   const docker = await createDockerProvider(node, containers)
   const providers = await startProviders(node, [docker])
   const balancer = await startBalancer(node, { dashboard, docker, providers })

@@ -3,7 +3,13 @@
  * the unix socket. `routes.ts` is the table from which they come. This file does not load zod, so commands
  * start quickly. The agent takes the servers from `server.ts`.
  */
-export { HISTORY_KINDS, isProgramRole, RANGES, WATCH_MS_MAX } from './answers/constants.ts'
+export {
+  HISTORY_KINDS,
+  isProgramRole,
+  RANGES,
+  STATE_LIMITS,
+  WATCH_MS_MAX,
+} from './answers/constants.ts'
 export type * from './answers/index.ts'
 export type { AuditRecord } from './audit.ts'
 export { apiRequest, rpcSocketOf } from './drivers/client.ts'

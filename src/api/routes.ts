@@ -4,7 +4,15 @@
  * component in `agent/components/`. Then run `npx tsx scripts/renew.ts`.
  */
 import * as z from 'zod'
-import { DEPLOY_ENDS, HISTORY_KINDS, RANGES, ROLES, WATCH_MS_MAX } from './answers/constants.ts'
+import {
+  DEPLOY_ENDS,
+  HISTORY_KINDS,
+  RANGES,
+  ROLES,
+  STATE_LIMITS,
+  WATCH_MS_MAX,
+} from './answers/constants.ts'
+import { StateEntry } from './answers/state.ts'
 import * as params from './params.ts'
 import type { Route } from './route.ts'
 
@@ -259,6 +267,28 @@ export const ROUTES = {
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({ server: params.filter.describe('Default: all servers.'), pool }),
     answer: 'DrainList',
+  },
+  'GET /v1/own-drain': {
+    summary: 'Tells how this balancer alone uses a server, and whether it could do without it.',
+    rights: ['socket', 'ring'],
+    query: z.object({ server, pool }),
+    answer: 'OwnDrain',
+    isForBalancers: true,
+  },
+  'POST /v1/own-drain': {
+    summary:
+      'Stores a drain for the whole ring, unless too few servers would be left on this balancer. `POST /v1/drain` asks one balancer for this.',
+    rights: ['socket', 'ring'],
+    query: z.object({
+      server,
+      pool,
+      by: params.text.describe('The operator, for example `root@lb-1`.'),
+      force,
+      reason,
+      wait: params.wait(DRAIN_WAIT_MS_MAX).describe('As for `POST /v1/drain`.'),
+    }),
+    answer: 'OwnDrain',
+    isForBalancers: true,
   },
   'POST /v1/leave-check': {
     summary:
@@ -547,6 +577,18 @@ export const ROUTES = {
     showsSecrets: true,
   },
 
+  'POST /v1/state': {
+    summary: "Adds entries to the state that all hosts share, and returns all of this agent's entries.",
+    rights: ['socket', 'ring'],
+    body: z.object({
+      digest: z.string().max(64).describe("The hash of the sender's entries."),
+      // The length is checked first, because each wrong item takes time.
+      entries: z.array(z.unknown()).max(STATE_LIMITS.entriesInRequest).pipe(z.array(StateEntry)),
+    }),
+    answer: 'StateEntries',
+    answerBytesMax: (STATE_LIMITS.values + STATE_LIMITS.tombstones + 2) * STATE_LIMITS.entryBytes,
+    showsSecrets: true,
+  },
   'GET /v1/routes': {
     summary: "Returns this host's containers with labels, and the routes that they ask for.",
     rights: ['socket', 'ring'],

@@ -3,6 +3,7 @@
  * rights and requests by the table in `routes.ts`, and call the agent's handlers. This file loads zod.
  */
 export { checkAnswer } from './check-answer.ts'
+export { StateEntry as StateEntrySchema } from './answers/state.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {

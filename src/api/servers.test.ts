@@ -142,6 +142,9 @@ const FOR_AGENTS = [
   'GET /v1/version',
   'POST /v1/deploy-progress',
   'POST /v1/deploy-step',
+  'GET /v1/own-drain',
+  'POST /v1/own-drain',
+  'POST /v1/state',
   'POST /v1/release',
   'POST /v1/restart',
 ]

@@ -26,7 +26,7 @@ class AddressGoneError extends MusterError {
 /**
  * Starts Muster's own gossip, or connects to the real Serf agent of this host.
  * @returns `gossip`: the same object as `serf`, or undefined if a real Serf agent is used.
- * `keyring`: the current keys of gossip, undefined without encryption
+ * `keyring`: the current ring keys, undefined without any. Beside a real Serf agent, they protect only the requests between agents
  * @throws the errors of `startSerf` and `startRemoteSerf`
  */
 export async function startEngine(
@@ -55,7 +55,8 @@ export async function startEngine(
   const name = config.node.isNamed ? config.node.name : undefined // undefined accepts any name
   const log = componentLog(deps.log, 'serf')
   const serf = scope.use(await startRemoteSerf({ rpc, authKey, name, tags }, { ...deps, log }, signal))
-  return { serf, gossip: undefined, keyring: undefined }
+  const { keys } = config.cluster
+  return { serf, gossip: undefined, keyring: keys && new Keyring([...keys]) }
 }
 
 /** Says that strangers can join. A real Serf agent has its own key, which this agent does not know. */

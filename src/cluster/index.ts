@@ -1,6 +1,6 @@
 /**
- * cluster: this node's place in the ring. It starts gossip, joins, writes and reads tags, and asks
- * other agents. No other module knows how a tag is written.
+ * cluster: this node's place in the ring. It starts gossip, joins, writes and reads tags, asks
+ * other agents, and keeps the state that all hosts share. No other module knows how a tag is written.
  */
 export { TagsFile } from './drivers/tags-file.ts'
 export { keyWarnings, startEngine } from './engine.ts'
@@ -16,6 +16,9 @@ export {
   peerQueries,
 } from './peers/queries.ts'
 export { collectReplies, type PeerRequests, type Replies } from './peers/requests.ts'
+export { isPlausibleTime } from './state/replicated-map.ts'
+export { SavedState, SharedState } from './state/shared-state.ts'
+export type { Table } from './state/table.ts'
 export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './tags/balancers.ts'
 export { type Caller, callersOf, callerTags } from './tags/callers.ts'
 export {
@@ -27,18 +30,9 @@ export {
 } from './tags/endpoints.ts'
 export { assertTagsFit, NodeTags } from './tags/node-tags.ts'
 export {
-  formatOverrides,
-  type Override,
-  overridesIn,
-  overrideTags,
-  parseOverrides,
-} from './tags/overrides.ts'
-export {
   balancerViewIn,
   concurrenciesIn,
   downTags,
-  drainsTags,
-  drainsVersionIn,
   SHARE_FIELD,
   peerOf,
   sharesIn,

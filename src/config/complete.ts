@@ -143,7 +143,16 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
 }
 
 /** The settings of `cluster` that have an effect if a real Serf agent is the engine. */
-const SERF_ENGINE_KEYS = ['engine', 'rpc', 'rpc_auth', 'join', 'retry_join', 'retry_interval', 'replay']
+const SERF_ENGINE_KEYS = [
+  'engine',
+  'encrypt',
+  'rpc',
+  'rpc_auth',
+  'join',
+  'retry_join',
+  'retry_interval',
+  'replay',
+]
 
 function checkSerfEngine(
   { rpc }: Pick<ClusterSettings, 'rpc'>,

@@ -6,6 +6,7 @@ import {
   type RequestOf,
 } from '../api/index.ts'
 import { type Clock, type Log, messageOf, type StateFile } from '../base/index.ts'
+import type { CompleteDeploys } from '../scheduler/index.ts'
 import type { Hosts } from './hosts.ts'
 import { type DeployPlan, type DeployRequest, observeRing, planDeploy } from './plan.ts'
 import { progressOf, ProgressReporter } from './progress.ts'
@@ -18,6 +19,7 @@ interface JobsDeps {
   readonly hosts: Hosts
   readonly clock: Clock
   readonly log: Log
+  readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>
   readonly reported: ReportedDeploys
   readonly file: StateFile<DeployState[]>
 }
@@ -164,7 +166,8 @@ export class DeployJobs {
     const ring = await observeRing(this.#deps.hosts, request.service, signal).finally(() => {
       if (signal.aborted) throw new RefusedError('this agent is stopping')
     })
-    return planDeploy(request, ring, this.#deps.clock.wallMs())
+    const { completeDeploys, clock } = this.#deps
+    return planDeploy(request, ring, completeDeploys.numberOf(request.service), clock.wallMs())
   }
 
   /** Looks for a deploy that another host runs. A host that does not answer counts as running none. */
@@ -191,6 +194,7 @@ export class DeployJobs {
       record,
       reporter,
       save: () => this.#save(),
+      noteComplete: () => this.#deps.completeDeploys.set(request.service, plan.number),
       planAgain: () => this.#plan(request),
       interrupt,
       agentStop: this.#agentStop.signal,

@@ -1,7 +1,8 @@
 import { type AgentStatus, NotFoundError, type RequestOf } from '../api/index.ts'
 import { isBalancer, poolsIn, sharesIn } from '../cluster/index.ts'
 import { joinNames } from '../messages/index.ts'
-import { highestDeploy, type Share, spreadOf } from '../placement/index.ts'
+import { type Share, spreadOf } from '../placement/index.ts'
+import { nextDeployNumber } from '../scheduler/index.ts'
 import type { Hosts, Member } from './hosts.ts'
 
 /** An operator's wish to give a service its new version on all hosts. */
@@ -70,8 +71,17 @@ export async function observeRing(
   return { members, statuses: answers }
 }
 
-/** Plans a deploy. Changes nothing. @throws NotFoundError if no host runs the service */
-export function planDeploy(request: DeployRequest, ring: ObservedRing, wallMs: number): DeployPlan {
+/**
+ * Plans a deploy. Changes nothing.
+ * @param complete the number of the service's last complete deploy
+ * @throws NotFoundError if no host runs the service
+ */
+export function planDeploy(
+  request: DeployRequest,
+  ring: ObservedRing,
+  complete: number,
+  wallMs: number,
+): DeployPlan {
   const all = [...ring.statuses].flatMap(([node, { services, templates = [] }]) =>
     [...services, ...templates].map(({ name, pool, hasRelease }) => ({ node, name, pool, hasRelease })),
   )
@@ -83,7 +93,7 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing, wallMs: n
     )
   }
   const shares = sharesOf(request.service, ring.members)
-  const first = lastCanaryHost(shares) ?? spreadAmong(request.service, ring.members).receiver
+  const first = lastCanaryHost(shares, complete) ?? spreadAmong(request.service, ring.members).receiver
   const rank = (node: string) => (node === first ? -1 : rankOf(shares.get(node)))
   const hosts = sortedOnce(instances.map(({ node }) => node)).sort((a, b) => rank(a) - rank(b))
   const isScaled = (node: string) =>
@@ -99,7 +109,7 @@ export function planDeploy(request: DeployRequest, ring: ObservedRing, wallMs: n
     hasRelease: releaseHost !== undefined,
     hosts,
     scaledHosts: hosts.filter(isScaled),
-    number: nextNumber([...shares.values()], wallMs),
+    number: nextDeployNumber([complete, ...[...shares.values()].map(({ took }) => took)], wallMs),
     watchMs: request.watchFor ?? WATCH_MS,
     atOnce: request.atOnce ?? 1,
     lost: lostHosts(ring, pools).filter(({ node }) => !shares.has(node)),
@@ -119,9 +129,9 @@ export function spreadAmong(service: string, members: readonly Member[]): Return
 }
 
 /** After a failed deploy, returns the host with the newest version. A canary there costs no good replica. */
-function lastCanaryHost(shares: ReadonlyMap<string, Share>): string | undefined {
+function lastCanaryHost(shares: ReadonlyMap<string, Share>, complete: number): string | undefined {
   const unproved = [...shares].filter(
-    ([, share]) => share.vetoesMove && share.took > 0 && rankOf(share) === 0,
+    ([, share]) => share.vetoesMove && share.took > complete && rankOf(share) === 0,
   )
   return unproved.sort(([nameA, a], [nameB, b]) => b.took - a.took || (nameA < nameB ? -1 : 1))[0]?.[0]
 }
@@ -141,12 +151,6 @@ function rankOf(share: Share | undefined): number {
   if (share === undefined) return 0
   if (share.serving + share.starting === 0) return 2
   return share.serving > 0 && !share.isOutdated && !share.isEmptied ? 0 : 1
-}
-
-/** The time of day puts the number above those of hosts that the ring has forgotten. */
-function nextNumber(shares: readonly Share[], wallMs: number): number {
-  const known = shares.flatMap(({ deploy, took }) => [deploy, took])
-  return Math.max(highestDeploy(known, wallMs) + 1, Math.floor(wallMs / 1_000))
 }
 
 function lostHosts({ members, statuses }: ObservedRing, pools: readonly string[]): LostHost[] {

@@ -23,6 +23,8 @@ interface RunDeps {
   readonly reporter: Pick<ProgressReporter, 'report' | 'stoppedBy'>
   /** Saves the record for the next agent. Never rejects. */
   readonly save: () => Promise<void>
+  /** Stores in the shared state that the deploy is complete. @throws if the state has no room */
+  readonly noteComplete: () => Promise<void>
   /** Plans the same deploy for the ring as it is now. */
   readonly planAgain: () => Promise<DeployPlan>
   /** Ctrl-C: stops a release. Replacements that have begun finish by themselves, and no other begins. */
@@ -249,7 +251,7 @@ export class DeployRun {
     const { lost, lostScaled, scaledHosts } = this.#plan
     const begun = this.#deps.record.state.hosts.map(({ node }) => node)
     const tookPart = scaledHosts.filter(node => begun.includes(node))
-    const isOutdated = end === 'done' && (await this.#tell(tookPart, 'complete'))
+    const isOutdated = end === 'done' && (await this.#complete(tookPart))
     const missed: MissedHost[] = [...new Set([...lostScaled, ...this.#dropped])]
       .filter(node => !begun.includes(node))
       .map(node => ({ node, isDrained: false, isOutdated }))
@@ -258,7 +260,17 @@ export class DeployRun {
     return missed
   }
 
-  /** For `begun` and `complete`, one host is enough, because its tag tells the ring. @returns true if a host has answered */
+  /** @returns true if the hosts that have not taken part are outdated from now on */
+  async #complete(hosts: readonly string[]): Promise<boolean> {
+    if (hosts.length === 0) return false
+    await this.#tell(hosts, 'complete')
+    return await this.#deps.noteComplete().then(
+      () => true,
+      () => false,
+    )
+  }
+
+  /** For `begun`, one host is enough, because its tag tells the ring. @returns true if a host has answered */
   async #tell(
     hosts: readonly string[],
     step: RequestOf<'POST /v1/deploy-step'>['step'],

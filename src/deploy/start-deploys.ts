@@ -1,6 +1,7 @@
 import type { Handlers } from '../api/index.ts'
 import { type Clock, type Log, type Scope, StateFile } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
+import type { CompleteDeploys } from '../scheduler/index.ts'
 import type { Hosts } from './hosts.ts'
 import { DeployJobs } from './jobs.ts'
 import { SavedDeploys } from './record.ts'
@@ -12,6 +13,7 @@ interface DeploysDeps extends ReleasesDeps {
   readonly log: Log
   readonly journal: Pick<Journal, 'append'>
   readonly hosts: Hosts
+  readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>
   /** The file that keeps how far the last deploys have come. */
   readonly path: string
 }

@@ -1,42 +1,36 @@
+import { type Handlers, NotFoundError, type OwnDrain, type RequestOf } from '../api/index.ts'
 import {
   type Address,
   type Clock,
   formatAddress,
   groupBy,
   isLoopback,
-  Listeners,
   type Log,
-  messageOf,
   MusterError,
   type Timer,
 } from '../base/index.ts'
 import {
   appliesTo,
   type DrainRecord,
-  DrainRecords,
+  isPoolName,
+  isServerName,
   memberOf,
   type NamedServer,
-  operatorOf,
   type Reason,
   STICKY_SESSION_MS,
   type WantedServer,
 } from '../pool/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
-import type { DrainsFile } from './drivers/drains-file.ts'
-import { otherBalancers, type PeerQueries } from '../cluster/index.ts'
+import type { Peers, SharedState } from '../cluster/index.ts'
 import type { ServerCounts } from '../messages/index.ts'
+import { DrainExpiry } from './drain-expiry.ts'
+import { type DrainChange, Drains, type DrainTarget } from './drains.ts'
 import { type AddressesForDrains, addressUseOf, findMoveRefusal } from './held-addresses.ts'
 import { type BalancerForDrains, PoolAnswers, type PoolServer } from './pool-answers.ts'
 import {
-  askForRecords,
-  type DrainAnswer,
-  type DrainTarget,
-  LIST_CALL,
-  LOOK_CALL,
-  pageOf,
+  LEAVE_CALL,
   POOL_CALL,
-  PUT_CALL,
   SERVICE_CALL,
   type ServiceDrainAnswer,
   type ServiceDrainRequest,
@@ -47,8 +41,8 @@ interface BalancerDrainsDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
-  readonly peers: PeerQueries
-  readonly file: DrainsFile
+  readonly peers: Peers
+  readonly state: SharedState
   readonly journal?: Pick<Journal, 'append'>
 }
 
@@ -64,70 +58,56 @@ const ALL_DRAINED_MS = 5_000
  */
 const STICKY_CLIENTS_MS = 5_000
 const REFRESH_MS = 1_000
-/** Maximum pause between two requests for the records of the other balancers. */
-const SYNC_PAUSE_MS_MAX = 30_000
 
-type ServerUse = Pick<DrainAnswer, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
+type ServerUse = Pick<OwnDrain, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
   Pick<ServiceDrainAnswer, 'quietMs' | 'tunnels'>
 
-/**
- * Applies operators' drains on this balancer, saves them, and syncs them with other balancers.
- */
+/** Applies the operators' drains on this balancer, and tells how far they are. */
 export class BalancerDrains {
   readonly #deps: BalancerDrainsDeps
   readonly #balancer: BalancerForDrains
-  readonly #records = new DrainRecords()
+  readonly #drains: Drains
+  readonly #expiry: DrainExpiry
   readonly #poolAnswers: PoolAnswers
-  readonly #changes: Listeners
   /** Pool → clock time since which all its live servers have been drained. */
   readonly #allDrainedSinceMs = new Map<string, number>()
   /** Pools in which drained servers take traffic, because all live servers are drained. */
   #poolsWithSuspendedDrains: ReadonlySet<string> = new Set()
-  #syncedBalancerNames = '' // such as `lb-2,lb-3`
-  #nextSyncMs = 0
-  #syncPauseMs = REFRESH_MS
   #timer: Timer | undefined
   #addresses: AddressesForDrains | undefined
 
   constructor(balancer: BalancerForDrains, deps: BalancerDrainsDeps) {
     this.#balancer = balancer
     this.#deps = deps
-    this.#changes = new Listeners('drains', deps.log)
+    this.#drains = new Drains(deps)
+    this.#expiry = new DrainExpiry(this.#drains, deps)
     const isAvailable = (server: PoolServer) => this.#isAvailable(server)
     this.#poolAnswers = new PoolAnswers(balancer, isAvailable, deps)
   }
 
-  async load(): Promise<void> {
-    const { file, log, clock } = this.#deps
-    try {
-      const { records, unreadable } = await file.read()
-      for (const record of records) this.#records.put(record, clock.wallMs())
-      if (unreadable > 0)
-        log.warn({ unreadable }, 'cannot read some drains on disk; the others are in force')
-    } catch (failure) {
-      log.warn(
-        { reason: messageOf(failure) },
-        'cannot read the drains on disk; asking the other balancers',
-      )
-    }
-  }
-
-  /** Answers queries, and syncs with other balancers. @returns a function that stops both */
+  /** Follows the drains, and answers queries. @returns a function that stops both */
   start(): () => void {
-    const { serf, peers } = this.#deps
+    const { peers } = this.#deps
     const stops = [
-      peers.answer(LOOK_CALL, target => this.#answerOperator(target)),
-      peers.answer(PUT_CALL, record => this.#answerOperator(record, record)),
-      peers.answer(LIST_CALL, async from => pageOf(this.#records.all(), from)),
+      this.#drains.onChange(changes => this.#apply(changes)),
+      peers.answer(LEAVE_CALL, async server => ({
+        poolBelowMinimum: this.#findPoolBelowMinimumWithout({ server }),
+      })),
       peers.answer(POOL_CALL, request => this.#poolAnswers.answer(this.#asInHaproxy(request))),
       peers.answer(SERVICE_CALL, request => this.#answerService(this.#asInHaproxy(request))),
-      serf.onChange(() => void this.#sync()),
     ]
-    void this.#sync()
     this.#scheduleRefresh()
     return () => {
       this.#timer?.cancel()
       for (const stop of stops) stop()
+    }
+  }
+
+  /** Returns the handlers that `OperatorDrains` asks, from any node. */
+  handlers(): Partial<Handlers> {
+    return {
+      'GET /v1/own-drain': target => this.#answerOperator(target),
+      'POST /v1/own-drain': request => this.#admit(request),
     }
   }
 
@@ -141,14 +121,14 @@ export class BalancerDrains {
     this.#poolAnswers.stopTurns()
   }
 
-  /** The drains in force, also of servers that are gone. */
+  /** Returns the drains in force, also those of servers that are gone. */
   active(): readonly DrainRecord[] {
-    return this.#records.active()
+    return this.#drains.all()
   }
 
   /** Calls the listener when `active()` changes. @returns a function that removes the listener */
   onChange(listener: () => void): () => void {
-    return this.#changes.add(listener)
+    return this.#drains.onChange(() => listener())
   }
 
   /** True if drained servers of the pool take traffic, because it has no other live server. */
@@ -157,7 +137,7 @@ export class BalancerDrains {
   }
 
   markDrained(servers: readonly WantedServer[]): readonly WantedServer[] {
-    if (this.#records.active().length === 0) return servers
+    if (this.active().length === 0) return servers
     this.#updateSuspendedDrains()
     return servers.map(server => {
       const record = this.#effectiveDrainOf(server)
@@ -168,11 +148,10 @@ export class BalancerDrains {
   /** Explains the drain of a server, also if it is suspended. */
   reasonFor(server: NamedServer): Reason | undefined {
     const effectiveDrain = this.#effectiveDrainOf(server)
-    const record = effectiveDrain ?? this.#records.active().find(drain => appliesTo(drain, server))
+    const record = effectiveDrain ?? this.active().find(drain => appliesTo(drain, server))
     if (record === undefined) return undefined
     const isSuspended = effectiveDrain === undefined
-    if (isSuspended && this.#isReplacedFirst(record, server))
-      return { code: 'emptied', by: operatorOf(record) }
+    if (isSuspended && this.#isReplacedFirst(record, server)) return { code: 'emptied', by: record.by }
     return {
       ...reasonOf(record),
       since: new Date(record.atMs).toISOString(),
@@ -183,13 +162,11 @@ export class BalancerDrains {
   /** Returns the drain that takes this server out of traffic. Suspended drains do not count. */
   #effectiveDrainOf(server: NamedServer): DrainRecord | undefined {
     const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
-    return this.#records
-      .active()
-      .find(
-        drain =>
-          appliesTo(drain, server) &&
-          (drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server))),
-      )
+    return this.active().find(
+      drain =>
+        appliesTo(drain, server) &&
+        (drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server))),
+    )
   }
 
   /** True if the drain is for a whole host that has replicas in this pool. The host drains each one when it is replaced. */
@@ -202,32 +179,54 @@ export class BalancerDrains {
     return remainingReplicas({ server: target.server, pool: server.pool }, this.#deps.serf.members())
   }
 
-  /** @param toStore a record about `target` */
-  async #answerOperator(target: DrainTarget, toStore?: DrainRecord): Promise<DrainAnswer> {
+  /** Checks the minimum and stores the drain in one step. So of two drains at once, the second one counts the first. */
+  async #admit(request: RequestOf<'POST /v1/own-drain'>): Promise<OwnDrain> {
+    const { server, pool, by, reason, wait: waitMs, force: forced = false } = request
+    if (!isServerName(server) || (pool !== undefined && !isPoolName(pool)))
+      throw new NotFoundError('no server or pool can have this name; nothing is drained')
+    const target = { server, pool }
+    const current = this.#drains.find(target)
+    const isNew = current === undefined || (forced && !current.forced)
+    const poolBelowMinimum = forced ? undefined : this.#findPoolBelowMinimumWithout(target)
+    if (isNew && poolBelowMinimum === undefined) {
+      const atMs = Math.floor(this.#deps.clock.wallMs())
+      const deadlineMs = waitMs === undefined ? undefined : atMs + waitMs
+      await this.#drains.set({ ...target, by, atMs, deadlineMs, reason, forced })
+    }
+    return { ...(await this.#answerOperator(target)), poolBelowMinimum }
+  }
+
+  async #answerOperator(target: DrainTarget): Promise<OwnDrain> {
     const servers = this.#poolServers().filter(server => appliesTo(target, server))
-    const wouldBeDrained = (server: PoolServer) =>
-      this.#isAvailable(server) &&
-      appliesTo(target, server) &&
-      !(
-        toStore?.forced !== true &&
-        this.#replicasBehind(target, server).some(({ hasOtherPlace }) => hasOtherPlace)
-      )
-    const poolBelowMinimum = this.#findPoolBelowMinimum(wouldBeDrained)
-    if (toStore !== undefined) await this.#put(toStore, poolBelowMinimum !== undefined)
-    const record = this.#records.find(target)
+    const poolBelowMinimum = this.#findPoolBelowMinimumWithout(target)
+    const record = this.#drains.find(target)
     const suspendedIn = servers.find(({ pool }) => this.#poolsWithSuspendedDrains.has(pool))?.pool
     const use = this.#serverUse(servers.map(formatAddress), servers, { phase: 'drain', withAges: true })
+    const { sessions, oldestMs, getsNewClients, hasStickyClients } = await use.catch(unknownUse)
     return {
       servers: servers.length,
-      ...(await use.catch(unknownUse)),
+      sessions,
+      oldestMs,
+      getsNewClients,
+      hasStickyClients,
+      drainedAtMs: record?.atMs,
       suspendedIn: record?.forced === false ? suspendedIn : undefined, // forced: never suspended
       poolBelowMinimum,
-      record,
-      ...this.#addressAnswer(target, toStore === undefined),
+      ...this.#addressAnswer(target, record === undefined),
     }
   }
 
-  #addressAnswer({ server, pool }: DrainTarget, checksMove: boolean): Partial<DrainAnswer> {
+  /** Replicas that other hosts will replace first do not count as lost. */
+  #findPoolBelowMinimumWithout(target: DrainTarget): ServerCounts | undefined {
+    return this.#findPoolBelowMinimum(
+      server =>
+        this.#isAvailable(server) &&
+        appliesTo(target, server) &&
+        !this.#replicasBehind(target, server).some(({ hasOtherPlace }) => hasOtherPlace),
+    )
+  }
+
+  #addressAnswer({ server, pool }: DrainTarget, checksMove: boolean): Partial<OwnDrain> {
     if (this.#addresses === undefined || pool !== undefined) return {}
     const isOwn = server === this.#deps.serf.local().name
     return {
@@ -320,9 +319,7 @@ export class BalancerDrains {
     return pools.flatMap(({ name, servers }) => servers.map(server => ({ ...server, pool: name })))
   }
 
-  /**
-   * False as soon as a drain is recorded, so that the next drain cannot leave too few servers.
-   */
+  /** A server is unavailable as soon as its drain is stored, so that the next drain cannot leave too few servers. */
   #isAvailable(server: PoolServer): boolean {
     return server.state === 'ready' && this.#effectiveDrainOf(server) === undefined
   }
@@ -337,41 +334,25 @@ export class BalancerDrains {
     return undefined
   }
 
-  /** Balancers check drains themselves, because any member of the cluster can send one. */
-  async #put(record: DrainRecord, leavesTooFewServers: boolean): Promise<void> {
-    const isNewDrain = !record.undone && this.#records.find(record)?.atMs !== record.atMs
-    if (isNewDrain && leavesTooFewServers && !record.forced) return
-    if (!this.#store(record)) return
-    for (const server of this.#poolServers())
-      if (record.undone && appliesTo(record, server))
-        this.#balancer.readmit(server.pool, formatAddress(server))
-    await this.#saveAndApply()
-  }
-
-  /** @returns true if the record is new */
-  #store(record: DrainRecord): boolean {
-    const { clock, log, journal } = this.#deps
-    if (!this.#records.put(record, clock.wallMs())) return false
-    const { server, pool, reason, undone } = record
-    const by = operatorOf(record)
-    const what = undone ? `drain undone by ${by}` : `drained by ${by}`
-    log.info(
-      { server, pool, reason, by },
-      `an operator ${undone ? 'undoes a drain' : 'drains a server'}`,
-    )
-    journal?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
-    return true
-  }
-
-  async #saveAndApply(): Promise<void> {
-    this.#balancer.updateServers()
-    this.#changes.notify()
-    const { file, log } = this.#deps
-    try {
-      await file.write(this.#records.all())
-    } catch (failure) {
-      log.warn({ reason: messageOf(failure) }, 'cannot write the drains to disk; they stay in force')
+  #apply(changes: readonly DrainChange[]): void {
+    for (const change of changes) {
+      this.#record(change)
+      if (change.after !== undefined || change.writer === undefined) continue
+      // `muster drain --undo` also brings back the servers of a failed member, which may have no drain.
+      for (const server of this.#poolServers())
+        if (appliesTo(change.target, server)) this.#balancer.readmit(server.pool, formatAddress(server))
     }
+    this.#balancer.updateServers()
+  }
+
+  #record({ target: { server, pool }, before, after, writer }: DrainChange): void {
+    const { log, journal } = this.#deps
+    if (before === undefined && after === undefined) return
+    const by = after?.by ?? writer ?? 'the limit of the shared state'
+    const what = after === undefined ? `drain undone by ${by}` : `drained by ${by}`
+    const reason = after?.reason
+    log.info({ server, pool, reason, by }, after ? 'an operator drains a server' : 'a drain ends')
+    journal?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
   }
 
   /** @returns true if the list of pools with suspended drains has changed */
@@ -399,13 +380,11 @@ export class BalancerDrains {
   }
 
   #shouldSuspendDrains(pool: string, servers: readonly PoolServer[]): boolean {
-    const drains = this.#records
-      .active()
-      .filter(drain =>
-        servers.some(
-          server => appliesTo(drain, server) && (drain.forced || !this.#isReplacedFirst(drain, server)),
-        ),
-      )
+    const drains = this.active().filter(drain =>
+      servers.some(
+        server => appliesTo(drain, server) && (drain.forced || !this.#isReplacedFirst(drain, server)),
+      ),
+    )
     const isDrained = (server: PoolServer) => drains.some(drain => appliesTo(drain, server))
     const hasUndrainedServer = servers.some(server => server.state === 'ready' && !isDrained(server))
     const isForced = drains.some(({ forced }) => forced)
@@ -415,43 +394,19 @@ export class BalancerDrains {
 
   #scheduleRefresh(): void {
     this.#timer = this.#deps.clock.after(REFRESH_MS, () => {
-      if (this.#records.all().length > 0) this.#refresh()
-      void this.#sync()
+      this.#refresh()
       this.#scheduleRefresh()
     })
   }
 
   #refresh(): void {
-    const members = new Set(this.#deps.serf.members().map(member => member.name))
-    const exists = (record: DrainRecord) =>
-      members.has(record.server) || this.#poolServers().some(server => appliesTo(record, server))
-    const isAnyDeleted = this.#records.tidy(exists, this.#deps.clock.wallMs())
-    const haveSuspensionsChanged = this.#records.active().length > 0 && this.#updateSuspendedDrains()
-    if (isAnyDeleted) void this.#saveAndApply()
-    else if (haveSuspensionsChanged) this.#balancer.updateServers()
-  }
-
-  /**
-   * Asks the other balancers for records that this node may have missed: when the list of
-   * balancers changes, and then again with growing pauses, because packets can be lost.
-   */
-  async #sync(): Promise<void> {
-    const { clock, serf } = this.#deps
-    const balancerNames = otherBalancers(serf).sort().join()
-    const hasChanged = balancerNames !== this.#syncedBalancerNames
-    if (balancerNames === '' || (!hasChanged && clock.nowMs() < this.#nextSyncMs)) return
-    this.#syncedBalancerNames = balancerNames
-    this.#syncPauseMs = hasChanged ? REFRESH_MS : Math.min(SYNC_PAUSE_MS_MAX, this.#syncPauseMs * 2)
-    this.#nextSyncMs = clock.nowMs() + this.#syncPauseMs
-    // Asking fails if gossip has stopped.
-    const found = await askForRecords(this.#deps.peers, clock.wallMs()).catch(() => undefined)
-    const newRecords = found?.records.all().filter(record => this.#store(record)) ?? []
-    if (newRecords.length > 0) await this.#saveAndApply()
+    void this.#expiry.check(target => this.#poolServers().some(server => appliesTo(target, server)))
+    if (this.active().length > 0 && this.#updateSuspendedDrains()) this.#balancer.updateServers()
   }
 }
 
 function reasonOf(record: DrainRecord) {
-  return { code: 'drained', by: operatorOf(record), note: record.reason } as const
+  return { code: 'drained', by: record.by, note: record.reason } as const
 }
 
 /** Without HAProxy's answer, assumes that new clients still reach the server. */

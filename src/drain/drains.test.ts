@@ -2,45 +2,74 @@ import { mkdtempSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, test, vi } from 'vitest'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { until } from '../../lab/harness/wait.ts'
 import type { BalancerStatus, RemainingRequests } from '../haproxy/index.ts'
 import type { WantedServer } from '../pool/index.ts'
-import { type Clock, silentLog, systemClock } from '../base/index.ts'
+import { type ApiBackend, toRawRequest } from '../api/index.ts'
+import { checkAnswer, respondToSelf, ROUTES } from '../api/server.ts'
+import { type Clock, Scope, silentLog, StateFile, systemClock, systemRandom } from '../base/index.ts'
 import type { Engine, QueryAnswer, QueryEvent, SerfEvent, SerfMember } from '../serf/index.ts'
 import { VirtualClock } from '../../test/support/index.ts'
 import { BalancerDrains } from './balancer-drains.ts'
 import type { AddressStatus, MoveRefusal } from '../vip/index.ts'
 import { drainCommands } from './commands.ts'
 import { OperatorDrains } from './operator-drains.ts'
-import { DrainsFile } from './drivers/drains-file.ts'
-import { peerQueries } from '../cluster/index.ts'
-import { PUT_CALL, SERVICE_CALL } from './queries.ts'
+import { Drains } from './drains.ts'
+import { collectReplies, type Peers, peerQueries, SavedState, SharedState } from '../cluster/index.ts'
+import { SERVICE_CALL } from './queries.ts'
 import type { BalancerForDrains } from './pool-answers.ts'
 
 let folder = ''
+let scope: Scope
 beforeEach(() => {
+  scope = new Scope()
   folder = mkdtempSync(join(tmpdir(), 'draining-'))
 })
-// A balancer may still write its drains there.
-afterEach(() => rm(folder, { recursive: true, force: true, maxRetries: 9 }))
+afterEach(async () => {
+  await scope[Symbol.asyncDispose]()
+  await rm(folder, { recursive: true })
+})
 
-/** A cluster whose queries reach every balancer that is there, and the balancers' own pools. */
+/** A cluster whose queries and requests reach every balancer that is not frozen. Its tags do not change. */
 class FakeCluster {
   readonly names: string[]
   /** Balancers that are alive and answer nothing. */
   readonly frozen = new Set<string>()
+  readonly handlers = new Map<string, ApiBackend['handlers']>()
+  hasKey = true
   queries = 0
   /** Nobody answers this many first queries. */
   lostQueries = 0
+  #nodes = 0
   readonly #listeners: { readonly name: string; readonly hear: (event: SerfEvent) => void }[] = []
 
   constructor(names: readonly string[]) {
     this.names = [...names]
   }
 
-  node(self: string, clock: Clock = systemClock) {
+  /** Starts the part of an agent that drains need. */
+  async node(self: string, clock: Clock = systemClock, fileName = `${self}-${this.#nodes++}`) {
     const serf = this.#engine(self)
-    return { clock, serf, peers: peerQueries({ serf, clock, log: silentLog }) }
+    const ask = async (node: string, endpoint: 'POST /v1/state', request: never) => {
+      if (this.frozen.has(node)) throw new Error('no answer')
+      const backend = { node, handlers: this.handlers.get(node) ?? {} } as ApiBackend
+      const raw = toRawRequest(endpoint, request)
+      const body = await respondToSelf(ROUTES[endpoint], raw, backend, silentLog)
+      return await checkAnswer(ROUTES[endpoint], { status: 200, body }, node)
+    }
+    const peers = {
+      ...peerQueries({ serf, clock, log: silentLog }),
+      canAsk: () => this.hasKey,
+      ask,
+      askEach: (nodes: string[], endpoint: 'POST /v1/state', request: never) =>
+        collectReplies(nodes, node => ask(node, endpoint, request)),
+    } as unknown as Peers
+    const deps = { clock, random: systemRandom, log: silentLog, serf, peers }
+    const file = new StateFile(join(folder, fileName), SavedState)
+    const tags = { setScaleTags: () => undefined }
+    const state = await SharedState.start({ ...deps, tags, keyring: undefined, file }, scope)
+    return { ...deps, state }
   }
 
   #engine(self: string): Engine {
@@ -111,7 +140,7 @@ class FakeBalancer implements BalancerForDrains {
   left = QUIET
   min = 1
   isStickyPool = false
-  woken = 0
+  readonly readmitted: string[] = []
 
   status(): BalancerStatus {
     const servers = [...this.states].map(([name, state]) => ({ ...where(name), name, state }))
@@ -123,10 +152,10 @@ class FakeBalancer implements BalancerForDrains {
   longSessions = async () => new Map([['web.unsafe/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
   countFailed = async () => 0
   minServers = () => this.min
-  readmit = () => undefined
+  readmit = (_pool: string, endpoint: string) => void this.readmitted.push(endpoint)
   endEjection = () => undefined
   isSticky = () => this.isStickyPool
-  updateServers = () => void this.woken++
+  updateServers = () => undefined
 }
 
 const where = (name: string) => ({ ip: `10.0.0.${name.slice(-1)}`, port: 3000 })
@@ -146,26 +175,29 @@ async function hold(
   balancer = new FakeBalancer(),
   clock: Clock = systemClock,
 ) {
-  const file = new DrainsFile(join(folder, `${name}.json`))
-  const held = new BalancerDrains(balancer, { ...cluster.node(name, clock), log: silentLog, file })
-  await held.load()
+  const node = await cluster.node(name, clock, name)
+  const held = new BalancerDrains(balancer, node)
+  cluster.handlers.set(name, {
+    ...held.handlers(),
+    'POST /v1/state': request => node.state.answer(request),
+  })
   const stop = held.start()
   const drained = () => {
     const applied = held.markDrained(servers).filter(server => server.state === 'draining')
     for (const { name: drained } of applied) balancer.states.set(drained, 'drain')
     return applied.map(server => server.name)
   }
-  return { held, balancer, drained, stop, [Symbol.dispose]: stop }
+  return { held, drains: new Drains(node), balancer, drained, stop, [Symbol.dispose]: stop }
 }
 
 /** Sends a drain as any member can, without the checks of the command. */
-function forgeDrain(cluster: FakeCluster, server: string) {
-  const record = { server, node: 'x', atMs: systemClock.wallMs(), forced: false, undone: false }
-  return cluster.node('x').peers.askBalancers(PUT_CALL, record)
+async function forgeDrain(cluster: FakeCluster, balancer: string, server: string) {
+  const { peers } = await cluster.node('x')
+  return await peers.ask(balancer, 'POST /v1/own-drain', { server, by: 'x' })
 }
 
-function operator(cluster: FakeCluster, at = 'lb-1', clock: Clock = systemClock): OperatorDrains {
-  return new OperatorDrains(cluster.node(at, clock))
+async function operator(cluster: FakeCluster, at = 'op-9', clock: Clock = systemClock) {
+  return new OperatorDrains(await cluster.node(at, clock))
 }
 
 const ORDER = { server: 'web-2', user: 'root', reason: 'new disk', force: false }
@@ -174,17 +206,17 @@ test('a drain is in force on every balancer, survives their restarts, and is can
   const cluster = new FakeCluster(['lb-1', 'lb-2'])
   const first = await hold(cluster, 'lb-1')
   using second = await hold(cluster, 'lb-2')
-  const drains = operator(cluster)
-  expect(await drains.drain(ORDER)).toMatchObject({ by: 'root@lb-1', takenBack: false, silent: [] })
+  const drains = await operator(cluster)
+  expect(await drains.drain(ORDER)).toMatchObject({ by: 'root@op-9', takenBack: false, silent: [] })
   expect([first.drained(), second.drained()]).toEqual([['web-2'], ['web-2']])
   expect(first.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
     code: 'drained',
-    by: 'root@lb-1',
+    by: 'root@op-9',
     note: 'new disk',
     undo: 'web-2',
   })
   expect(first.held.markDrained(servers)[1]).toMatchObject({
-    drain: { by: 'root@lb-1', note: 'new disk' },
+    drain: { by: 'root@op-9', note: 'new disk' },
   })
   first.stop()
   using again = await hold(cluster, 'lb-1')
@@ -198,20 +230,19 @@ test('a drain is in force on every balancer, survives their restarts, and is can
 test('a drain with any user name is valid for balancers, and one with an invalid reason is refused', async () => {
   const cluster = new FakeCluster(['lb-1'])
   using _one = await hold(cluster, 'lb-1')
-  const drains = operator(cluster)
+  const drains = await operator(cluster)
   const user = `\u001b[31mroot\n${'x'.repeat(100)}`
   const shown = `[31mroot${'x'.repeat(100)}`.slice(0, 64)
-  expect((await drains.drain({ ...ORDER, user, wait: 1 })).by).toBe(`${shown}@lb-1`)
+  expect((await drains.drain({ ...ORDER, user, wait: 1 })).by).toBe(`${shown}@op-9`)
   const taken = await drains.undo({ server: 'web-2', user: 'eve' })
-  expect(taken.drains).toMatchObject([{ by: 'eve@lb-1', takenBack: true }])
-  await expect(drains.drain({ ...ORDER, reason: '\u{1F525}'.repeat(180) })).rejects.toThrow('too long')
-  await expect(drains.drain({ ...ORDER, reason: 'a\nb' })).rejects.toThrow('nothing is changed')
+  expect(taken.drains).toMatchObject([{ by: 'eve@op-9', takenBack: true }])
+  await expect(drains.drain({ ...ORDER, reason: 'a\nb' })).rejects.toThrow('one line')
 })
 
 test('a server that is drained twice keeps the first drain, with the name of its operator', async () => {
   const cluster = new FakeCluster(['lb-1'])
   using _one = await hold(cluster, 'lb-1')
-  const drains = operator(cluster)
+  const drains = await operator(cluster)
   const first = await drains.drain(ORDER)
   expect(await drains.drain({ server: 'web-2', user: 'eve', force: false })).toEqual(first)
 })
@@ -221,7 +252,7 @@ test('a silent balancer is listed, and drains the server when somebody asks for 
   using _one = await hold(cluster, 'lb-1')
   using late = await hold(cluster, 'lb-2')
   cluster.frozen.add('lb-2')
-  const drains = operator(cluster)
+  const drains = await operator(cluster)
   expect(await drains.drain(ORDER)).toMatchObject({ done: false, silent: ['lb-2'] })
   expect(late.drained()).toEqual([])
   cluster.frozen.delete('lb-2')
@@ -231,30 +262,45 @@ test('a silent balancer is listed, and drains the server when somebody asks for 
   expect(late.drained()).toEqual(['web-2'])
 })
 
-test('a balancer that missed a drain or its end learns about it from the others within 30 s', async () => {
-  const cluster = new FakeCluster(['lb-1', 'lb-2'])
-  const clock = new VirtualClock()
+test('an undo also brings back the servers that a balancer has kept out', async () => {
+  const cluster = new FakeCluster(['lb-1'])
   using first = await hold(cluster, 'lb-1')
-  using late = await hold(cluster, 'lb-2', new FakeBalancer(), clock)
-  const drains = operator(cluster, 'lb-1', clock)
-  for (const drained of [['web-2'], []]) {
-    cluster.frozen.add('lb-2')
-    await (drained.length > 0 ? drains.drain(ORDER) : drains.undo({ server: 'web-2' }))
-    cluster.frozen.delete('lb-2')
-    expect(late.drained()).not.toEqual(drained)
-    clock.advance(30_000)
-    await vi.waitFor(() => expect(late.drained()).toEqual(drained), 60_000)
-    expect(first.drained()).toEqual(drained)
-  }
+  const drains = await operator(cluster)
+  await drains.drain(ORDER)
+  expect(first.balancer.readmitted).toEqual([])
+  await drains.undo({ server: 'web-2' })
+  expect(first.balancer.readmitted).toEqual(['10.0.0.2:3000'])
 })
 
-test('a new balancer learns the drains from the others', async () => {
+test('without a ring key, a drain says that it needs the key, and a leave is still checked', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  cluster.hasKey = false
+  using first = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster, 'web-2')
+  await expect(drains.drain(ORDER)).rejects.toMatchObject({ code: 'API_KEY_NEEDED' })
+  first.balancer.min = 2
+  await expect(drains.assertMayLeave([])).rejects.toMatchObject({ why: { code: 'below-minimum' } })
+})
+
+test('a drain ends an hour after its server is gone, but not while another balancer has the server or is silent', async () => {
   const cluster = new FakeCluster(['lb-1', 'lb-2'])
-  using _one = await hold(cluster, 'lb-1')
-  const drains = operator(cluster)
-  await drains.drain(ORDER)
-  using fresh = await hold(cluster, 'lb-2')
-  await vi.waitFor(() => expect(fresh.drained()).toEqual(['web-2']), 5_000)
+  const clock = new VirtualClock()
+  using first = await hold(cluster, 'lb-1', new FakeBalancer(), clock)
+  using second = await hold(cluster, 'lb-2')
+  second.balancer.states.set('web-4', 'ready')
+  const drainedAfter = async (minutes: number) => {
+    clock.advance(minutes * 60_000)
+    await second.drains.delete({ server: 'none' }) // waits for the disk, which is slower than the requests
+    return first.drains.all().map(({ server }) => server)
+  }
+  for (const server of ['web-2', 'web-3', 'web-4']) await forgeDrain(cluster, 'lb-1', server)
+  cluster.frozen.add('lb-2')
+  expect(await drainedAfter(61)).toEqual(['web-2', 'web-3', 'web-4'])
+  cluster.frozen.clear()
+  expect(await drainedAfter(58)).toEqual(['web-2', 'web-3', 'web-4'])
+  await drainedAfter(3)
+  await until(() => first.drains.find({ server: 'web-3' }) === undefined)
+  expect(await drainedAfter(0)).toEqual(['web-2', 'web-4'])
 })
 
 test('a drain is refused if too few servers would be left, even if the balancer was not asked before', async () => {
@@ -262,12 +308,12 @@ test('a drain is refused if too few servers would be left, even if the balancer 
   using first = await hold(cluster, 'lb-1')
   using two = await hold(cluster, 'lb-2')
   two.balancer.min = 2
-  const drains = operator(cluster)
+  const drains = await operator(cluster)
   const words =
     'web-2 is not drained: pool web has 2 servers in traffic on lb-2 and must keep 2; 1 would remain'
   await expect(drains.drain(ORDER)).rejects.toThrow(words)
   expect([first.drained(), two.drained()]).toEqual([[], []])
-  await forgeDrain(cluster, 'web-2')
+  await forgeDrain(cluster, 'lb-2', 'web-2')
   expect(two.drained()).toEqual([])
   expect((await drains.drain({ ...ORDER, force: true })).forced).toBe(true)
   expect(two.drained()).toEqual(['web-2'])
@@ -277,26 +323,27 @@ test('when both servers of a pool are drained at once, one drain is refused, alt
   const cluster = new FakeCluster(['lb-1', 'lb-2'])
   using first = await hold(cluster, 'lb-1')
   using two = await hold(cluster, 'lb-2')
-  const drains = operator(cluster)
-  const elsewhere = operator(cluster, 'lb-2')
+  const drains = await operator(cluster)
+  const elsewhere = await operator(cluster, 'op-8')
   const both = await Promise.allSettled([
     drains.drain({ ...ORDER, server: 'web-1' }),
     elsewhere.drain({ ...ORDER, server: 'web-2' }),
   ])
-  expect(both.map(({ status }) => status)).toContain('rejected')
-  await vi.waitFor(() => expect(first.drained()).toEqual(two.drained()), 60_000)
-  expect(first.drained().length).toBeLessThan(2)
+  expect(both.map(({ status }) => status).sort()).toEqual(['fulfilled', 'rejected'])
+  expect(first.drained()).toHaveLength(1)
+  expect(two.drained()).toEqual(first.drained())
 })
 
 test('a balancer may leave unless it is the only one and its pools have servers', async () => {
   const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
-  const alone = operator(new FakeCluster(['lb-1']))
+  const alone = await operator(new FakeCluster(['lb-1']), 'lb-1')
   await expect(alone.assertMayLeave(pools)).rejects.toThrow(
     'lb-1 does not leave: no other balancer is alive in the ring, and pool web has 2 servers; no balancer would send requests to them; ' +
       'to continue anyway: --force --reason "why"',
   )
   await alone.assertMayLeave([{ name: 'web', servers: [] }])
-  await operator(new FakeCluster(['lb-1', 'lb-2'])).assertMayLeave(pools)
+  const oneOfTwo = await operator(new FakeCluster(['lb-1', 'lb-2']), 'lb-1')
+  await oneOfTwo.assertMayLeave(pools)
 })
 
 test('a server that its pool needs may not leave, even if the first answer of the balancer is lost', async () => {
@@ -304,14 +351,15 @@ test('a server that its pool needs may not leave, even if the first answer of th
   using first = await hold(cluster, 'lb-1')
   first.balancer.min = 2
   cluster.lostQueries = cluster.queries + 1
-  await expect(operator(cluster, 'web-2').assertMayLeave([])).rejects.toThrow('web-2 does not leave')
+  const leaving = await operator(cluster, 'web-2')
+  await expect(leaving.assertMayLeave([])).rejects.toThrow('web-2 does not leave')
 })
 
 test('a list of more than 64 drains says that it is incomplete, and each drain can be listed by name', async () => {
   const cluster = new FakeCluster(['lb-1'])
   using _one = await hold(cluster, 'lb-1')
-  const drains = operator(cluster)
-  const drain = (server: string) => forgeDrain(cluster, server)
+  const drains = await operator(cluster)
+  const drain = (server: string) => forgeDrain(cluster, 'lb-1', server)
   for (let at = 0; at < 64; at++) await drain(`db-${at}`)
   expect(await drains.list()).not.toHaveProperty('more')
   await drain('zoe')
@@ -320,23 +368,19 @@ test('a list of more than 64 drains says that it is incomplete, and each drain c
   expect((await drains.list({ server: 'zoe' })).drains).toMatchObject([{ server: 'zoe' }])
 })
 
-test('a drain from a node whose clock is ahead can be cancelled', async () => {
+test('a drain from a balancer whose clock is ahead can be cancelled', async () => {
   const cluster = new FakeCluster(['lb-1'])
-  using first = await hold(cluster, 'lb-1')
-  const ahead = operator(cluster, 'web-1', {
-    ...systemClock,
-    wallMs: () => systemClock.wallMs() + 3_600_000,
-  })
-  const drains = operator(cluster)
-  await ahead.drain(ORDER)
-  await drains.undo({ server: 'web-2' })
+  const ahead = { ...systemClock, wallMs: () => systemClock.wallMs() + 3_600_000 }
+  using first = await hold(cluster, 'lb-1', new FakeBalancer(), ahead)
+  await (await operator(cluster)).drain(ORDER)
+  await (await operator(cluster)).undo({ server: 'web-2' })
   expect(first.drained()).toEqual([])
 })
 
 test('a server can be drained by its name, by pool and name, and by its address', async () => {
   const cluster = new FakeCluster(['lb-1'])
   using first = await hold(cluster, 'lb-1')
-  const drains = operator(cluster)
+  const drains = await operator(cluster)
   for (const server of ['web-2:3000', 'web/web-2', '10.0.0.2']) {
     expect(await drains.drain({ ...ORDER, server })).toMatchObject({ server: 'web-2' })
     expect(first.drained()).toEqual(['web-2'])
@@ -347,7 +391,7 @@ test('a server can be drained by its name, by pool and name, and by its address'
 
 test('a forced drain without a reason is refused', async () => {
   const deps = { node: 'lb-1', clock: systemClock, log: silentLog, journal: { append: () => 0 } }
-  const drains = operator(new FakeCluster(['lb-1']))
+  const drains = await operator(new FakeCluster(['lb-1']))
   const { 'POST /v1/drain': drain } = drainCommands({ ...deps, drains, balancer: undefined })
   await expect(drain?.({ server: 'web-2', force: true }, {})).rejects.toThrow('--force needs a reason')
 })
@@ -355,7 +399,7 @@ test('a forced drain without a reason is refused', async () => {
 test('a drain of an unknown server or pool fails and says what is missing', async () => {
   const cluster = new FakeCluster(['lb-1'])
   using _one = await hold(cluster, 'lb-1')
-  const drains = operator(cluster)
+  const drains = await operator(cluster)
   await expect(drains.drain({ ...ORDER, server: 'web-9' })).rejects.toThrow(
     'no server of any pool is called web-9',
   )
@@ -363,7 +407,7 @@ test('a drain of an unknown server or pool fails and says what is missing', asyn
     'cannot be the name of a server',
   )
   await expect(drains.drain({ ...ORDER, pool: 'api' })).rejects.toThrow('no server of pool api')
-  const nobody = operator(new FakeCluster([]))
+  const nobody = await operator(new FakeCluster([]))
   await expect(nobody.drain(ORDER)).rejects.toThrow('no balancer is alive')
 })
 
@@ -372,7 +416,7 @@ test('a server of a sticky pool counts as drained only 5 s after its last reques
   using first = await hold(cluster, 'lb-1')
   first.balancer.isStickyPool = true
   first.balancer.left = { ...QUIET, quietMs: 3_000 }
-  const drains = operator(cluster)
+  const drains = await operator(cluster)
   expect(await drains.drain(ORDER)).toMatchObject({ done: false, balancers: [{ bound: true }] })
   first.drained()
   first.balancer.left = { ...QUIET, quietMs: 6_000 }
@@ -383,7 +427,7 @@ test('drained servers take traffic again while all other servers are down, unles
   const cluster = new FakeCluster(['lb-1'])
   const clock = new VirtualClock()
   using first = await hold(cluster, 'lb-1', new FakeBalancer(), clock)
-  const drains = new OperatorDrains(cluster.node('lb-1', clock))
+  const drains = await operator(cluster)
   await drains.drain(ORDER)
   expect(first.drained()).toEqual(['web-2'])
   first.balancer.states.set('web-1', 'down')
@@ -407,7 +451,7 @@ test('a service that can still get new clients hears of one open request, so tha
   const cluster = new FakeCluster(['lb-1'])
   using _balancer = await hold(cluster, 'lb-1')
   const request = { ...where('web-1'), phase: 'drain' } as const
-  const answers = await cluster.node('web-1').peers.askBalancers(SERVICE_CALL, request)
+  const answers = await (await cluster.node('web-1')).peers.askBalancers(SERVICE_CALL, request)
   expect(answers.get('lb-1')?.sessions).toBe(1)
 })
 
@@ -445,7 +489,7 @@ async function sharingBalancers() {
   const stop = () => {
     for (const balancer of balancers) balancer.stop()
   }
-  return { cluster, addresses, drains: operator(cluster, 'lb-2'), [Symbol.dispose]: stop }
+  return { cluster, addresses, drains: await operator(cluster), [Symbol.dispose]: stop }
 }
 
 test('the drain of a balancer without servers is done when it has neither an address nor a connection', async () => {
@@ -481,5 +525,6 @@ test('the drain of a holder needs --yes if connections would break, and --force 
 test('a balancer that shares no address and has no server is not drained', async () => {
   const cluster = new FakeCluster(['lb-1'])
   using _balancer = await hold(cluster, 'lb-1')
-  await expect(operator(cluster).drain({ server: 'lb-1' })).rejects.toThrow('without balancer.address')
+  const drains = await operator(cluster)
+  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow('without balancer.address')
 })

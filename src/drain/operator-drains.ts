@@ -2,41 +2,29 @@ import {
   type DrainList,
   type DrainReport,
   NotFoundError,
+  type OwnDrain,
+  PeerUnreachableError,
   RefusedError,
   type RequestOf,
   type UndoneDrains,
 } from '../api/index.ts'
-import { type Clock, formatCount } from '../base/index.ts'
-import { INVALID } from '../codec/index.ts'
-import {
-  DRAIN_RECORD,
-  type DrainRecord,
-  isPoolName,
-  isSameRecord,
-  isServerName,
-  operatorOf,
-  resolveServer,
-  USER_CHARACTERS_MAX,
-} from '../pool/index.ts'
+import { type Clock, formatCount, JobQueue } from '../base/index.ts'
+import { type DrainRecord, isPoolName, isServerName, resolveServer } from '../pool/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
 import {
   balancersIn,
   namedServers,
   otherBalancers,
-  type PeerQueries,
+  type Peers,
   poolsIn,
+  type SharedState,
   sharesIn,
 } from '../cluster/index.ts'
 import { toSentence } from '../messages/index.ts'
+import type { MoveRefusal } from '../vip/index.ts'
+import { Drains, type DrainTarget } from './drains.ts'
 import { type AddressUse, moveRefusalText } from './held-addresses.ts'
-import {
-  askForRecords,
-  type DrainAnswer,
-  type DrainTarget,
-  findPoolBelowMinimum,
-  LOOK_CALL,
-  PUT_CALL,
-} from './queries.ts'
+import { findPoolBelowMinimum, LEAVE_CALL } from './queries.ts'
 import { remainingReplicas, stoppingReplicas } from './replaced-first.ts'
 
 export type DrainRequest = RequestOf<'POST /v1/drain'>
@@ -44,11 +32,16 @@ export type DrainRequest = RequestOf<'POST /v1/drain'>
 interface OperatorDrainsDeps {
   readonly clock: Clock
   readonly serf: Engine
-  readonly peers: PeerQueries
+  readonly peers: Peers
+  readonly state: SharedState
 }
 
-/** Maximum number of drains in a list. Each one needs a query for its open requests. */
+/** Maximum number of drains in a list. Each one needs a request to each balancer. */
 const LIST_MAX = 64
+const LISTED_AT_ONCE_MAX = 8
+/** Maximum wait for a balancer's answer. It asks HAProxy first. */
+const ANSWER_MS = 2_000
+const USER_CHARACTERS_MAX = 64
 
 /**
  * Before a node leaves, it asks the balancers up to this many times whether enough servers would
@@ -58,49 +51,45 @@ const LEAVE_TRIES = 3
 
 const FORCE_HINT = 'to continue anyway: --force --reason "why"'
 
-/** Balancer → its answer. */
-type Answers = ReadonlyMap<string, DrainAnswer>
+/** Maps the name of a balancer to its answer. */
+type Answers = ReadonlyMap<string, OwnDrain>
 
 /**
  * Drains servers on every balancer, reports the progress, and undoes drains. Works on any agent.
- * A balancer that misses a drain gets it later from another balancer. `list` also sends it again.
+ * The shared state brings a drain to all nodes by itself. Each command also syncs with the balancers, so that it need not wait for that.
  */
 export class OperatorDrains {
   readonly #deps: OperatorDrainsDeps
+  readonly #drains: Drains
 
   constructor(deps: OperatorDrainsDeps) {
     this.#deps = deps
+    this.#drains = new Drains(deps)
   }
 
   /**
    * Drains a server. If it is already drained, only reports the progress.
-   * @throws RefusedError if too few servers would be left, NotFoundError for an unknown server
+   * @throws RefusedError if too few servers would be left, NotFoundError for an unknown server, KeyNeededError
    */
   async drain(request: DrainRequest): Promise<DrainReport> {
+    const { state } = this.#deps
     const target = this.#resolve(request)
-    const before = await this.#deps.peers.askBalancers(LOOK_CALL, target)
+    state.assertCanWrite()
+    const before = await this.#ask(await this.#syncWithBalancers(), target)
     this.#assertKnown(target, before)
-    const records = [...before.values()].flatMap(({ record }) => record ?? [])
+    const current = this.#drains.find(target)
     // A second drain changes nothing, unless it is forced and the first one is not.
-    const current = records.find(({ undone, forced }) => !undone && (forced || !request.force))
-    const refusalText = (reason: string) => `${target.server} is not drained: ${reason}; ${FORCE_HINT}`
-    if (current === undefined && !request.force) {
+    if (current !== undefined && (current.forced || !request.force))
+      return this.#report(current, before)
+    if (!request.force) {
+      const refusalText = drainRefusalText(target)
       this.#refuseIfNoOtherPlace(target, refusalText)
       refuseIfTooFewServers(before, refusalText)
       refuseIfAddressesStay(target.server, before, request.yes)
     }
-    const record = current ?? this.#newRecord(target, request, records)
-    const answers = await this.#put(record)
-    // A balancer that already has this drain keeps it, even if it reports `poolBelowMinimum`.
-    const hasRefused = (answer: DrainAnswer) =>
-      answer.poolBelowMinimum !== undefined && !isSameRecord(answer.record, record)
-    if (current === undefined && !record.forced && [...answers.values()].some(hasRefused)) {
-      // Other balancers may have stored the drain, so it is undone there.
-      const tombstone = { ...record, atMs: record.atMs + 1, undone: true }
-      await this.#put(tombstone)
-      refuseIfTooFewServers(answers, refusalText)
-    }
-    return this.#report(record, answers)
+    const balancers = [...before.keys()].sort()
+    const record = await this.#storeOn(balancers[0] ?? '', target, request)
+    return this.#report(record, await this.#ask(await state.syncWith(balancers), target))
   }
 
   /**
@@ -108,32 +97,45 @@ export class OperatorDrains {
    * failed member, which balancers keep out after a break. @throws NotFoundError
    */
   async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
-    const { active, matching, silent } = await this.#find(request)
     const target = this.#resolve(request)
+    const reached = await this.#syncWithBalancers()
+    const matching = this.#drainsOf(target)
     const members = this.#deps.serf.members()
     const hasFailed = members.some(({ name, status }) => name === target.server && status === 'failed')
     if (matching.length === 0 && !hasFailed) {
-      const others = active.map(({ server }) => server).join(', ') || 'none'
+      const others =
+        this.#drains
+          .all()
+          .map(({ server }) => server)
+          .join(', ') || 'none'
       throw new NotFoundError(
         `${request.server} is not drained by an operator; drained servers: ${others}`,
       )
     }
+    const undone = matching.length > 0 ? matching : [target]
+    await Promise.all(undone.map(drain => this.#drains.delete(drain)))
+    const balancers = await this.#deps.state.syncWith(reached)
+    const act = { by: this.#operatorOf(request), atMs: this.#deps.clock.wallMs(), forced: false }
     const drains: DrainReport[] = []
-    for (const drain of matching.length > 0 ? matching : [this.#newRecord(target, request, [])]) {
-      const tombstone = { ...this.#newRecord(drain, request, [drain]), undone: true }
-      const answers = await this.#put(tombstone)
-      drains.push(this.#report(tombstone, answers))
+    for (const { server, pool } of undone) {
+      const answers = await this.#ask(balancers, { server, pool })
+      drains.push(this.#report({ server, pool, ...act }, answers, { isUndone: true }))
     }
-    return { drains, silent: [...new Set([...silent, ...drains.flatMap(drain => drain.silent)])] }
+    return { drains, silent: [...new Set(drains.flatMap(drain => drain.silent))] }
   }
 
   /** Lists the drains in force, or only those of `target`, with their progress. */
   async list(target?: DrainTarget): Promise<DrainList> {
-    const { matching, answered, silent } = await this.#find(target)
-    const reports = matching.slice(0, LIST_MAX).map(async record => {
-      // `put` also stores the drain on balancers that have missed it.
-      return this.#report(record, await this.#put(record))
-    })
+    const wanted = target && this.#resolve(target)
+    const answered = await this.#syncWithBalancers()
+    // Without a ring key, the other balancers can have no drain to tell of.
+    const expected = this.#deps.peers.canAsk('POST /v1/state') ? balancersIn(this.#deps.serf) : []
+    const silent = expected.filter(name => !answered.includes(name))
+    const matching = this.#drainsOf(wanted)
+    const queue = new JobQueue(LISTED_AT_ONCE_MAX)
+    const reports = matching
+      .slice(0, LIST_MAX)
+      .map(record => queue.run(async () => this.#report(record, await this.#ask(answered, record))))
     const more = matching.length > LIST_MAX ? { more: true as const } : {}
     return { drains: await Promise.all(reports), ...more, answered, silent }
   }
@@ -158,7 +160,7 @@ export class OperatorDrains {
     const answered = new Set<string>()
     const isOneMissing = () => balancersIn(serf).some(name => !answered.has(name))
     for (let tries = 0; tries < LEAVE_TRIES && isOneMissing(); tries++) {
-      const answers = await this.#deps.peers.askBalancers(LOOK_CALL, { server })
+      const answers = await this.#deps.peers.askBalancers(LEAVE_CALL, server)
       refuseIfTooFewServers(answers, refusalText)
       for (const name of answers.keys()) answered.add(name)
     }
@@ -183,8 +185,50 @@ export class OperatorDrains {
     )
   }
 
-  #put(record: DrainRecord): Promise<Answers> {
-    return this.#deps.peers.askBalancers(PUT_CALL, record)
+  /** @returns the balancers that have answered */
+  #syncWithBalancers(): Promise<string[]> {
+    return this.#deps.state.syncWith(balancersIn(this.#deps.serf))
+  }
+
+  async #ask(balancers: readonly string[], { server, pool }: DrainTarget): Promise<Answers> {
+    const { peers } = this.#deps
+    const options = { timeoutMs: ANSWER_MS }
+    const { answers } = await peers.askEach(balancers, 'GET /v1/own-drain', { server, pool }, options)
+    return new Map([...answers].sort(([a], [b]) => (a < b ? -1 : 1)))
+  }
+
+  /**
+   * Lets a balancer store the drain. All operators choose the balancer with the lowest name, so their drains get turns.
+   * @throws RefusedError, or the errors of `Peers.ask`
+   */
+  async #storeOn(balancer: string, target: DrainTarget, request: DrainRequest): Promise<DrainRecord> {
+    const { peers, state } = this.#deps
+    const { force, reason, wait } = request
+    const order = { ...target, by: this.#operatorOf(request), force, reason, wait }
+    const answer = await peers.ask(balancer, 'POST /v1/own-drain', order)
+    if (answer.drainedAtMs === undefined)
+      refuseIfTooFewServers(new Map([[balancer, answer]]), drainRefusalText(target))
+    await state.syncWith([balancer])
+    const record = this.#drains.find(target)
+    if (record !== undefined) return record
+    throw new PeerUnreachableError(
+      `${balancer} has stored the drain of ${target.server}, but has not confirmed it; run the command again`,
+    )
+  }
+
+  /** Returns `user@node`, or only the node if the user is not known. */
+  #operatorOf(request: Pick<DrainRequest, 'user'>): string {
+    const node = this.#deps.serf.local().name
+    const user = request.user?.replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
+    if (user === undefined || user === '') return node
+    return user.includes(`@${node}`) ? user : `${user}@${node}` // the dashboard names the node itself
+  }
+
+  /** Returns all drains, or those of one server. */
+  #drainsOf(target: DrainTarget | undefined): DrainRecord[] {
+    const matches = ({ server, pool }: DrainRecord) =>
+      target === undefined || (server === target.server && (target.pool ?? pool) === pool)
+    return this.#drains.all().filter(matches)
   }
 
   /** Converts what an operator typed to names that balancers know. @throws NotFoundError */
@@ -198,30 +242,6 @@ export class OperatorDrains {
     return { server, pool }
   }
 
-  /** @param earlier the server's known records. The new record must replace them */
-  #newRecord(
-    { server, pool }: DrainTarget,
-    { user, reason, wait: waitMs, force = false }: Partial<DrainRequest>,
-    earlier: readonly DrainRecord[],
-  ): DrainRecord {
-    const { clock, serf } = this.#deps
-    const nowMs = Math.floor(clock.wallMs())
-    const record: DrainRecord = {
-      server,
-      pool,
-      node: serf.local().name,
-      user: user?.replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX) || undefined,
-      atMs: Math.max(nowMs, ...earlier.map(known => known.atMs + 1)), // clocks of other nodes may be ahead
-      deadlineMs: waitMs === undefined ? undefined : nowMs + waitMs,
-      reason,
-      forced: force,
-      undone: false,
-    }
-    const isTooLong = DRAIN_RECORD.read(DRAIN_RECORD.write(record)) === INVALID // `read` checks the size
-    if (!isTooLong) return record
-    throw new RefusedError('the reason is too long for a Serf query; shorten it; nothing is changed')
-  }
-
   /** @throws NotFoundError if no balancer knows the server or has a drain for it */
   #assertKnown({ server, pool }: DrainTarget, answers: Answers): void {
     const balancers = balancersIn(this.#deps.serf)
@@ -231,8 +251,8 @@ export class OperatorDrains {
       throw new NotFoundError(
         `no balancer answers (${balancers.join(', ')}); nothing is drained; try again`,
       )
-    const isKnownTo = ({ servers, record, addresses }: DrainAnswer) =>
-      servers > 0 || record?.undone === false || addresses !== undefined
+    const isKnownTo = ({ servers, drainedAtMs, addresses }: OwnDrain) =>
+      servers > 0 || drainedAtMs !== undefined || addresses !== undefined
     if ([...answers.values()].some(isKnownTo)) return
     // A dead server is not in HAProxy. The drain is in force when it comes back.
     const isInPool = ({ tags }: SerfMember) =>
@@ -255,19 +275,7 @@ export class OperatorDrains {
     )
   }
 
-  async #find(input: DrainTarget | undefined) {
-    const { clock, serf } = this.#deps
-    const target = input && this.#resolve(input)
-    const { records, answered } = await askForRecords(this.#deps.peers, clock.wallMs())
-    const active = records.active()
-    const matches = ({ server, pool }: DrainRecord) =>
-      target === undefined ||
-      (server === target.server && (target.pool === undefined || target.pool === pool))
-    const silent = balancersIn(serf).filter(name => !answered.has(name))
-    return { active, matching: active.filter(matches), answered: [...answered], silent }
-  }
-
-  #report(record: DrainRecord, answers: Answers): DrainReport {
+  #report(record: DrainRecord, answers: Answers, { isUndone = false } = {}): DrainReport {
     const silent = balancersIn(this.#deps.serf).filter(name => !answers.has(name))
     const balancers = [...answers].map(([name, answer]) => ({
       name,
@@ -275,26 +283,26 @@ export class OperatorDrains {
       oldestMs: answer.oldestMs,
       bound: answer.hasStickyClients,
       open: answer.getsNewClients,
-      confirmed: isSameRecord(answer.record, record),
+      confirmed: answer.drainedAtMs === (isUndone ? undefined : record.atMs),
     }))
     const ages = balancers.flatMap(({ oldestMs }) => oldestMs ?? [])
     const isDone = balancers.every(
       balancer => balancer.sessions === 0 && !balancer.bound && !balancer.open && balancer.confirmed,
     )
-    const replicas = record.undone ? [] : remainingReplicas(record, this.#deps.serf.members())
-    const stopping = record.undone ? 0 : stoppingReplicas(record, this.#deps.serf.members())
+    const replicas = isUndone ? [] : remainingReplicas(record, this.#deps.serf.members())
+    const stopping = isUndone ? 0 : stoppingReplicas(record, this.#deps.serf.members())
     const addresses = addressUseIn(answers, record.server)
     const hasHandedOver =
       addresses === undefined || (addresses.held === 0 && addresses.connections === 0)
     return {
       server: record.server,
       pool: record.pool,
-      by: operatorOf(record),
+      by: record.by,
       since: new Date(record.atMs).toISOString(),
       reason: record.reason,
       until: record.deadlineMs === undefined ? undefined : new Date(record.deadlineMs).toISOString(),
       forced: record.forced,
-      takenBack: record.undone,
+      takenBack: isUndone,
       sessions: balancers.reduce((sum, balancer) => sum + balancer.sessions, 0),
       oldestMs: ages.length === 0 ? undefined : Math.max(...ages),
       done:
@@ -320,16 +328,24 @@ function addressUseIn(answers: Answers, server: string): AddressUse | undefined 
 /** @throws RefusedError if the server is a balancer that cannot hand over its addresses without harm */
 function refuseIfAddressesStay(server: string, answers: Answers, yes: boolean | undefined): void {
   const own = answers.get(server)
+  // The fields of a refusal only go into a sentence, which takes any value.
+  const refusal = own?.moveRefusal as MoveRefusal | undefined
   const reason =
     own === undefined && (addressUseIn(answers, server)?.held ?? 0) > 0
       ? `it holds a shared address, and its agent does not answer; ${FORCE_HINT}`
-      : moveRefusalText(own?.moveRefusal, yes)
-  if (reason !== undefined)
-    throw new RefusedError(`${server} is not drained: ${reason}`, own?.moveRefusal)
+      : moveRefusalText(refusal, yes)
+  if (reason !== undefined) throw new RefusedError(`${server} is not drained: ${reason}`, refusal)
+}
+
+function drainRefusalText({ server }: DrainTarget): (reason: string) => string {
+  return reason => `${server} is not drained: ${reason}; ${FORCE_HINT}`
 }
 
 /** @throws RefusedError if too few servers would be left */
-function refuseIfTooFewServers(answers: Answers, refusalText: (reason: string) => string): void {
+function refuseIfTooFewServers(
+  answers: ReadonlyMap<string, Pick<OwnDrain, 'poolBelowMinimum'>>,
+  refusalText: (reason: string) => string,
+): void {
   const reason = findPoolBelowMinimum(answers)
   if (reason !== undefined) throw new RefusedError(refusalText(toSentence(reason)), reason)
 }

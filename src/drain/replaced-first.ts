@@ -1,7 +1,7 @@
 /** A host with `scale` is emptied: other hosts start its replicas, and only then it drains its own. */
 import { sharesIn } from '../cluster/index.ts'
 import type { SerfMember } from '../serf/index.ts'
-import type { DrainTarget } from './queries.ts'
+import type { DrainTarget } from './drains.ts'
 import { sumOf } from '../base/index.ts'
 
 /** The replicas of one service that a drained host still has. */

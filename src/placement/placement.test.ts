@@ -47,7 +47,7 @@ class TestHost {
   constructor(own: Partial<OwnService>, peers: Peer[], saved?: SavedPlacement) {
     this.placement = new Placement(saved, 0)
     this.peers = peers
-    const { obstacle, isEmptied, isOutdated, deploy } = emptyShare()
+    const { obstacle, isEmptied, isOutdated } = emptyShare()
     const usual = {
       name: 'web',
       room: 9,
@@ -55,7 +55,7 @@ class TestHost {
       startMsMax: 60_000,
       replicas: replicas('serving'),
     }
-    this.service = { ...LIMITS, ...usual, obstacle, isEmptied, isOutdated, deploy, ...own }
+    this.service = { ...LIMITS, ...usual, obstacle, isEmptied, isOutdated, deploy: 0, ...own }
   }
 
   set(fields: Partial<OwnService>): void {

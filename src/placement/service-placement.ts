@@ -143,7 +143,7 @@ export class ServicePlacement {
   }
 
   #shareOf(own: OwnService, replicas: SortedReplicas, situation: Situation, startsMax: number): Share {
-    const { min, max, pool, isEmptied, isOutdated, deploy, took = 0 } = own
+    const { min, max, pool, isEmptied, isOutdated, took = 0 } = own
     const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
     const obstacle = this.#obstacleOf(own, replicas, situation.pass, startsMax)
     return emptyShare({
@@ -158,7 +158,6 @@ export class ServicePlacement {
       obstacle,
       isEmptied,
       isOutdated,
-      deploy,
       took,
       vetoesMove: own.isDeploying === true,
       isSettling: situation.isSettling,

@@ -32,9 +32,7 @@ export interface Share {
   readonly isEmptied: boolean
   /** The host has missed a deploy. */
   readonly isOutdated: boolean
-  /** The number of the last complete deploy that the host has heard of. 0: none. */
-  readonly deploy: number
-  /** The number of the host's own version, if that is above `deploy`. Else 0. */
+  /** The number of the deploy whose version the host has. 0: its agent has just started, and has not told it. */
   readonly took: number
   /** The replicas that are being drained or stopped. The scheduler sets it, for `muster drain`. */
   readonly stopping: number
@@ -65,7 +63,6 @@ export function emptyShare(fields: Partial<Share> = {}): Share {
     obstacle: undefined,
     isEmptied: false,
     isOutdated: false,
-    deploy: 0,
     took: 0,
     stopping: 0,
     megabytes: 0,
@@ -109,8 +106,10 @@ export interface Replica {
 
 /** A service with `scale` on this host. */
 export interface OwnService
-  extends Pick<Share, 'min' | 'max' | 'pool' | 'obstacle' | 'isEmptied' | 'isOutdated' | 'deploy'> {
+  extends Pick<Share, 'min' | 'max' | 'pool' | 'obstacle' | 'isEmptied' | 'isOutdated'> {
   readonly name: string
+  /** The number of the last complete deploy. 0: none. */
+  readonly deploy: number
   /** How many more replicas the host can start now. */
   readonly room: number
   /** See `Share`. Default 0. */

@@ -2,18 +2,7 @@
  * Decides which servers should get traffic, and why. The decisions depend on the servers that
  * providers give, on their state in HAProxy and on the time. This module does no I/O.
  */
-export {
-  DRAIN_RECORD,
-  type DrainRecord,
-  DrainRecords,
-  appliesTo,
-  isSameRecord,
-  isServerName,
-  operatorOf,
-  RECORD_BYTES_MAX,
-  RECORDS_MAX,
-  USER_CHARACTERS_MAX,
-} from './drain-records.ts'
+export { appliesTo, type DrainRecord, isServerName } from './drain-records.ts'
 export {
   type DetectionChange,
   detectionChanges,

@@ -31,8 +31,6 @@ interface RegistrationsDeps extends Deps {
   readonly access: () => RegistryAccess
   /** True if an operator has taken a ready instance out of traffic. */
   readonly isDrained: (service: ServiceStatus) => boolean
-  /** Is called before each look at the services. */
-  readonly beforeUpdate: () => void
 }
 
 /** The entries that the services want in one list. Several services can share it. */
@@ -73,8 +71,7 @@ export class Registrations {
 
   update(): void {
     if (this.#isClosed) return
-    const { supervisor, clock, beforeUpdate } = this.#deps
-    beforeUpdate()
+    const { supervisor, clock } = this.#deps
     const access = this.#deps.access()
     const all = supervisor.services()
     const wishes = this.#wishesOf(all, access)

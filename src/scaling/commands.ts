@@ -1,7 +1,7 @@
 /** Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the journal. */
 import { type Handlers, NotFoundError, RefusedError } from '../api/index.ts'
 import { hintFor, messageOf } from '../base/index.ts'
-import { poolsIn } from '../cluster/index.ts'
+import { poolsIn, type SharedState } from '../cluster/index.ts'
 import type { Journal } from '../journal/index.ts'
 import { say } from '../messages/index.ts'
 import type { Engine } from '../serf/index.ts'
@@ -18,6 +18,7 @@ interface NameDeps {
 interface CommandDeps extends NameDeps {
   readonly overview: Overview
   readonly overrides: Overrides
+  readonly state: Pick<SharedState, 'assertCanWrite'>
   readonly journal: Pick<Journal, 'append'>
 }
 
@@ -69,6 +70,7 @@ async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
   const command = say`scale ${service} ${number ?? '--auto'}${force === true ? ' --force' : ''}`
   const record = { kind: 'command', actor, command, reason } as const
   try {
+    if (number !== undefined) deps.state.assertCanWrite()
     const replicas = requireReplicas(await deps.overview.ask(service), service, deps)
     assertAllowed(replicas, request)
     deps.journal.append({ ...record, outcome: 'done' }) // before the records of its effects

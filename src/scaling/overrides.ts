@@ -1,132 +1,73 @@
-import { isDeepStrictEqual } from 'node:util'
-import { type Clock, Listeners, type Log, messageOf, type Scope } from '../base/index.ts'
-import { type NodeTags, type Override, overridesIn, overrideTags } from '../cluster/index.ts'
+import * as z from 'zod'
+import { type Clock, REPLICAS_MAX, type Scope } from '../base/index.ts'
+import { peerOf, type SharedState, type Table } from '../cluster/index.ts'
 import type { AgentConfig } from '../config/index.ts'
 import type { Engine } from '../serf/index.ts'
-import { OverridesFile } from './drivers/overrides-file.ts'
 
-/**
- * A stamp that is further ahead of this host's clock is forged, and is ignored. The limit rises with the time,
- * so there is always a higher stamp. 100 years, because a host without a clock starts in 1970.
- */
-const AHEAD_SECONDS_MAX = 100 * 365 * 86_400
+/** After this node has lost the `scale` of a name, it watches for this long whether all other members lose it, too. */
+const REMOVAL_MS = 60_000
 
 interface OverridesDeps {
   readonly clock: Clock
-  readonly log: Log
   readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
-  readonly tags: Pick<NodeTags, 'setScaleTags'>
-  readonly path: string
+  readonly state: SharedState
 }
 
-/**
- * The numbers that operators have set with `muster scale`. Each node reads them from the tags of all members,
- * and the newest record of a name wins. A node keeps a record in its own tags and on its disk if it has `scale`
- * for that name. So a number survives reboots, and reaches hosts that were away.
- */
+/** The numbers that operators have set with `muster scale`. They are a table of the shared state. */
 export class Overrides {
   readonly #deps: OverridesDeps
-  readonly #file: OverridesFile
-  readonly #changes: Listeners
-  #ownNames: ReadonlySet<string>
-  /** The records in this node's tags and file. */
-  #kept: readonly Override[] = []
-  #newest = new Map<string, Override>()
-  #written: Promise<void> = Promise.resolve()
+  readonly #table: Table<number>
+  #ownNames: readonly string[]
+  /** Maps each name that has lost its `scale` on this node to the end of `REMOVAL_MS`. */
+  readonly #removedUntilMs = new Map<string, number>()
 
-  private constructor(ownNames: readonly string[], deps: OverridesDeps) {
-    this.#ownNames = new Set(ownNames)
+  /** @param ownNames see `scaledNamesIn` */
+  constructor(ownNames: readonly string[], deps: OverridesDeps, scope: Scope) {
+    this.#ownNames = ownNames
     this.#deps = deps
-    this.#file = new OverridesFile(deps.path)
-    this.#changes = new Listeners('overrides', deps.log)
-  }
-
-  /** Never throws. @param ownNames see `scaledNamesIn` */
-  static async start(
-    ownNames: readonly string[],
-    deps: OverridesDeps,
-    scope: Scope,
-  ): Promise<Overrides> {
-    const overrides = new Overrides(ownNames, deps)
-    const saved = await overrides.#file.read().catch((failure: unknown) => {
-      deps.log.warn(
-        { reason: messageOf(failure) },
-        'cannot read the numbers from `muster scale`; this node takes them from other members',
-      )
-      return []
-    })
-    overrides.#update(saved.filter(({ name }) => ownNames.includes(name)))
-    scope.defer(() => overrides.#written)
-    scope.defer(deps.serf.onChange(() => overrides.#update()))
-    return overrides
+    this.#table = deps.state.table('scale', z.int().min(0).max(REPLICAS_MAX))
+    scope.defer(deps.serf.onChange(() => this.#forgetRemoved()))
   }
 
   /** Returns the number that is set by hand for a service, or for a pool with `scale`. */
   get(name: string): number | undefined {
-    return this.#newest.get(name)?.number
+    return this.#table.get(name)?.value
   }
 
   /** @returns a function that removes the listener */
   onChange(listener: () => void): () => void {
-    return this.#changes.add(listener)
+    return this.#table.onChange(() => listener())
   }
 
-  /** Resolves when the record is on this node's disk, or cannot be written. @param number undefined for `--auto` */
-  async set(name: string, number: number | undefined): Promise<void> {
-    const stamp = Math.max(this.#nowSeconds(), (this.#newest.get(name)?.stamp ?? 0) + 1)
-    this.#update([...this.#kept.filter(kept => kept.name !== name), { name, number, stamp }])
-    await this.#written
+  /** @param number undefined for `--auto` @throws the errors of `Table.set` */
+  set(name: string, number: number | undefined): Promise<void> {
+    return number === undefined ? this.#table.delete(name) : this.#table.set(name, number)
   }
 
-  /** Drops the records of names that have lost their `scale`. */
+  /** Ends the number of a name when the last member has removed its `scale`. */
   configure(ownNames: readonly string[]): void {
-    const lost = [...this.#ownNames].filter(name => !ownNames.includes(name))
-    this.#ownNames = new Set(ownNames)
-    this.#update(this.#kept.filter(({ name }) => !lost.includes(name)))
+    const untilMs = this.#deps.clock.nowMs() + REMOVAL_MS
+    for (const name of this.#ownNames) this.#removedUntilMs.set(name, untilMs)
+    for (const name of ownNames) this.#removedUntilMs.delete(name)
+    this.#ownNames = ownNames
+    this.#forgetRemoved()
   }
 
-  #update(own = this.#kept): void {
-    const { serf } = this.#deps
-    const self = serf.local().name
-    const others = serf.members().filter(({ name }) => name !== self)
-    const heard = others.flatMap(({ tags }) => overridesIn(tags))
-    const before = this.#newest
-    this.#newest = this.#newestOf(own, heard)
-    const carried = others.flatMap(({ status, tags }) => (status === 'alive' ? overridesIn(tags) : []))
-    // A command on another node stays in its tags until a member has taken the record.
-    const isNeeded = (record: Override) =>
-      this.#ownNames.has(record.name) ||
-      (own.includes(record) && !carried.some(other => isDeepStrictEqual(other, record)))
-    this.#keep([...this.#newest.values()].filter(isNeeded))
-    const names = [...before.keys(), ...this.#newest.keys()]
-    if (names.some(name => before.get(name)?.number !== this.get(name))) this.#changes.notify()
-  }
-
-  #newestOf(own: readonly Override[], heard: readonly Override[]): Map<string, Override> {
-    const newest = new Map(own.map(record => [record.name, record]))
-    const stampMax = this.#nowSeconds() + AHEAD_SECONDS_MAX
-    for (const record of heard) {
-      const known = newest.get(record.name)
-      const isForged = record.stamp > stampMax
-      if (!isForged && (known === undefined || isNewer(record, known))) newest.set(record.name, record)
+  #forgetRemoved(): void {
+    for (const [name, untilMs] of this.#removedUntilMs) {
+      if (this.#deps.clock.nowMs() > untilMs) this.#removedUntilMs.delete(name)
+      else if (this.get(name) !== undefined && !this.#isScaledElsewhere(name))
+        void this.#table.delete(name)
     }
-    return newest
   }
 
-  #keep(records: readonly Override[]): void {
-    if (isDeepStrictEqual(records, this.#kept)) return
-    this.#kept = records
-    this.#written = this.#file.write(records).catch((failure: unknown) => {
-      this.#deps.log.warn(
-        { reason: messageOf(failure) },
-        'cannot save the numbers from `muster scale`; they hold as long as one host of the service runs',
-      )
+  #isScaledElsewhere(name: string): boolean {
+    const { serf } = this.#deps
+    const others = serf.members().filter(member => member.name !== serf.local().name)
+    return others.map(peerOf).some(({ shares, balancer }) => {
+      // A balancer wants replicas also for the pool of a service. That wish ends with the service's hosts.
+      return shares.has(name) || balancer?.wanted.has(name) === true
     })
-    this.#deps.tags.setScaleTags('overrides', overrideTags(records))
-  }
-
-  #nowSeconds(): number {
-    return Math.floor(this.#deps.clock.wallMs() / 1_000)
   }
 }
 
@@ -136,10 +77,4 @@ export function scaledNamesIn({ services, balancer }: AgentConfig): string[] {
     ...services.filter(({ scale }) => scale !== undefined).map(({ name }) => name),
     ...Object.entries(balancer?.pools ?? {}).flatMap(([name, { scale }]) => (scale ? name : [])),
   ]
-}
-
-/** If two commands have the same second, all nodes take the higher number. */
-function isNewer(record: Override, known: Override): boolean {
-  if (record.stamp !== known.stamp) return record.stamp > known.stamp
-  return (record.number ?? -1) > (known.number ?? -1)
 }

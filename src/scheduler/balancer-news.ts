@@ -1,7 +1,7 @@
 import type { Handlers, OutlierOpinion } from '../api/index.ts'
 import { formatAddress, groupBy, type Scope } from '../base/index.ts'
-import { downTags, drainsTags, type NodeTags, sharesIn } from '../cluster/index.ts'
-import { type DrainRecord, isListed, memberOf, type Source } from '../pool/index.ts'
+import { downTags, type NodeTags, sharesIn } from '../cluster/index.ts'
+import { isListed, memberOf, type Source } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { serversInTraffic } from './in-traffic.ts'
 import { outlierEntry } from './outliers.ts'
@@ -25,16 +25,15 @@ interface NewsDeps {
   readonly hasOutliers: () => boolean
   /** @param endpoint `ip:port` */
   readonly opinionOf: (pool: string, endpoint: string) => OutlierOpinion
-  readonly drains: () => readonly DrainRecord[]
-  /** Calls the listener when pools or drains change. @returns a function that removes the listener */
+  /** Calls the listener when pools change. @returns a function that removes the listener */
   readonly onChange: (listener: () => void) => () => void
 }
 
 /**
- * Tells the hosts of replicas, in a balancer's tags, which of them it has lost or found broken, and when operators' drains change.
+ * Tells the hosts of replicas, in a balancer's tags, which of them it has lost or found broken.
  */
 export function announceLosses(deps: NewsDeps, scope: Scope): void {
-  const { serf, tags, pools, opinionOf, drains, onChange } = deps
+  const { serf, tags, pools, opinionOf, onChange } = deps
   const announce = () => {
     const scaledPools = new Map(
       serf.members().flatMap(({ name, status, tags }) => {
@@ -50,9 +49,7 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
         )
         .map(server => outlierEntry(memberOf(server), server.port)),
     )
-    const losses = downTags([...lossesIn(all, scaledPools), ...outliers])
-    // Hosts with `register` or `api.traefik` follow the drains, too.
-    tags.setScaleTags('losses', { ...losses, ...drainsTags(drains()) })
+    tags.setScaleTags('losses', downTags([...lossesIn(all, scaledPools), ...outliers]))
   }
   scope.defer(onChange(announce))
   scope.defer(serf.onChange(announce))

@@ -1,30 +1,35 @@
 import { expect, test } from 'vitest'
-import { emptyShare } from '../placement/index.ts'
-import { DeployNumbers } from './deploy-numbers.ts'
-
-const heardOf = (deploy: number) => [emptyShare({ deploy, took: 1 })]
+import { nextDeployNumber, OwnVersion } from './deploy-numbers.ts'
 
 test('a new host is not outdated by earlier deploys, but by one that it misses soon after its start', () => {
-  const numbers = new DeployNumbers(undefined, 100_000) // its clock is behind
-  numbers.hear(heardOf(500), 101_000)
-  expect(numbers.forPlacement().isOutdated).toBe(false)
-  numbers.hear(heardOf(510), 110_000)
-  expect(numbers.forPlacement().isOutdated).toBe(true)
-  expect(new DeployNumbers(numbers.saved(), 900_000).forPlacement().isOutdated).toBe(true)
-  numbers.take(numbers.present(120_000), 120_000)
-  expect(numbers.forPlacement().isOutdated).toBe(false)
+  const version = new OwnVersion(undefined, 100_000) // its clock is behind
+  version.follow(0, false, 100_000)
+  version.follow(500, true, 101_000)
+  expect(version.forPlacement().isOutdated).toBe(false)
+  version.follow(510, true, 110_000)
+  expect(version.forPlacement().isOutdated).toBe(true)
+  expect(new OwnVersion(version.saved(), 900_000).forPlacement().isOutdated).toBe(true)
+  version.take(version.present(120_000), 120_000)
+  expect(version.forPlacement().isOutdated).toBe(false)
 })
 
 test('a host that was away in the middle of a restart has missed the deploys after that', () => {
-  const numbers = new DeployNumbers({ took: 100, complete: 100 }, 200_000)
-  numbers.hear(heardOf(300), 400_000)
-  numbers.take(200, 400_000)
-  expect(numbers.forPlacement().isOutdated).toBe(true)
+  const version = new OwnVersion({ took: 100, complete: 100 }, 200_000)
+  version.follow(300, true, 400_000)
+  version.take(200, 400_000)
+  expect(version.forPlacement().isOutdated).toBe(true)
 })
 
-test('a forged number makes no host outdated, and ends no deploy', () => {
-  const numbers = new DeployNumbers({ took: 100, complete: 100, isDeploying: true }, 200_000)
-  numbers.hear(heardOf(2 ** 32), 200_000)
-  numbers.finish(2 ** 40, 200_000)
-  expect(numbers.forPlacement()).toEqual({ isOutdated: false, isDeploying: true, deploy: 100, took: 0 })
+test('a host is no longer outdated when a new ring key has discarded the deploy', () => {
+  const version = new OwnVersion({ took: 100, complete: 900 }, 200_000)
+  version.follow(0, true, 200_000)
+  expect(version.forPlacement().isOutdated).toBe(false)
+})
+
+test('the next deploy is above all known numbers, except those that no clock explains', () => {
+  expect(nextDeployNumber([100], 200_000)).toBe(200)
+  expect(nextDeployNumber([100, 900, 9_999_999_999], 200_000)).toBe(901)
+  const version = new OwnVersion({ took: 100, complete: 100 }, 200_000)
+  version.take(2 ** 40, 200_000)
+  expect(version.forPlacement().took).toBe(100)
 })

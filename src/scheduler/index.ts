@@ -3,8 +3,7 @@
  * the ring and this host, and lets the supervisor carry out the decisions. `scheduler.ts` is that loop.
  */
 export { announceLosses, answerHosts } from './balancer-news.ts'
-export { SavedDrains } from './saved-state.ts'
-export { KnownDrains } from './known-drains.ts'
+export { CompleteDeploys, nextDeployNumber } from './deploy-numbers.ts'
 export { replaceOutliers } from './outliers.ts'
 export type { HostMemory, Problem } from './room.ts'
 export { announceFirstShares, Scheduler } from './scheduler.ts'

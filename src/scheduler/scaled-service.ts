@@ -1,5 +1,6 @@
 import { type Clock, HOST_REPLICAS_MAX, type Log, sumOf } from '../base/index.ts'
-import type { NodeTags, PeerQueries } from '../cluster/index.ts'
+import type { NodeTags, PeerQueries, SharedState } from '../cluster/index.ts'
+import type { Drains } from '../drain/index.ts'
 import { toSentence } from '../messages/index.ts'
 import type { BalancerView, OwnService, Peer, Replica, Share } from '../placement/index.ts'
 import type { Engine } from '../serf/index.ts'
@@ -9,11 +10,10 @@ import {
   type ServiceStatus,
   type Supervisor,
 } from '../supervisor/index.ts'
-import { DeployNumbers } from './deploy-numbers.ts'
-import type { SavedService } from './saved-state.ts'
-import type { KnownDrains } from './known-drains.ts'
+import { type CompleteDeploys, OwnVersion } from './deploy-numbers.ts'
 import { ReplicaStates } from './replica-states.ts'
 import { type HostMemory, ImagePuller, replicaBytesOf, roomFor } from './room.ts'
+import type { SavedService } from './saved.ts'
 
 export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['scale']> }
 
@@ -24,7 +24,9 @@ interface ServiceDeps {
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags
-  readonly drains: KnownDrains
+  readonly state: Pick<SharedState, 'isBehind'>
+  readonly drains: Drains
+  readonly completeDeploys: CompleteDeploys
   readonly onChange: () => void
 }
 
@@ -52,7 +54,7 @@ export class ScaledService {
   #measuredBytes: number | undefined
   /** The same on other hosts that serve now. Set only while this host has no replica to measure. */
   #heardBytes: number | undefined
-  readonly deploys: DeployNumbers
+  readonly version: OwnVersion
   readonly #deps: ServiceDeps
   readonly #states: ReplicaStates
   #image: ImagePuller
@@ -63,7 +65,7 @@ export class ScaledService {
   constructor(template: Template, saved: SavedService | undefined, deps: ServiceDeps) {
     this.template = template
     this.#measuredBytes = saved?.bytes
-    this.deploys = new DeployNumbers(saved, deps.clock.wallMs())
+    this.version = new OwnVersion(saved, deps.clock.wallMs())
     this.#deps = deps
     this.#states = new ReplicaStates(deps)
     this.#image = new ImagePuller(template, deps)
@@ -123,12 +125,10 @@ export class ScaledService {
   }
 
   observe({ peers, balancers, freeBytes, totalBytes, isLeaving, override }: SharedFacts): OwnService {
-    const { clock, serf, tags, drains } = this.#deps
+    const { clock, serf, tags, state, drains, completeDeploys } = this.#deps
     const { name, pool, scale } = this.template
-    this.deploys.hear(
-      peers.flatMap(({ shares }) => shares.get(name) ?? []),
-      clock.wallMs(),
-    )
+    const knowsRing = peers.some(({ shares }) => shares.has(name)) && !state.isBehind()
+    this.version.follow(completeDeploys.numberOf(name), knowsRing, clock.wallMs())
     const instances = this.instances()
     const serving = aliveShares(peers, name).filter(share => share.serving > 0)
     const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
@@ -160,12 +160,12 @@ export class ScaledService {
       replicas,
       ...room,
       isEmptied: isLeaving || this.isRemoved || this.#isDrained(peers),
-      ...this.deploys.forPlacement(),
+      ...this.version.forPlacement(),
     }
   }
 
   saved(): SavedService {
-    return { name: this.name, ...this.deploys.saved(), bytes: this.#measuredBytes }
+    return { name: this.name, ...this.version.saved(), bytes: this.#measuredBytes }
   }
 
   stop(): void {

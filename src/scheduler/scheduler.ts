@@ -17,9 +17,11 @@ import {
   peerOf,
   type Peers,
   SHARE_FIELD,
+  type SharedState,
   shareTags,
 } from '../cluster/index.ts'
 import { validated } from '../codec/index.ts'
+import { Drains } from '../drain/index.ts'
 import type { Journal } from '../journal/index.ts'
 import { toSentence } from '../messages/index.ts'
 import {
@@ -35,10 +37,10 @@ import {
 import { isPoolName } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Supervisor, Urgency } from '../supervisor/index.ts'
-import { SavedState } from './saved-state.ts'
+import { CompleteDeploys } from './deploy-numbers.ts'
 import { InTraffic } from './in-traffic.ts'
-import { KnownDrains } from './known-drains.ts'
 import type { HostMemory, Problem } from './room.ts'
+import { SavedReplicas } from './saved.ts'
 import { isHandingOver, ScaledService, stayingShares, type Template } from './scaled-service.ts'
 
 interface SchedulerDeps {
@@ -46,6 +48,7 @@ interface SchedulerDeps {
   readonly log: Log
   readonly serf: Engine
   readonly peers: Peers
+  readonly state: SharedState
   readonly supervisor: Supervisor
   readonly tags: NodeTags
   readonly journal: Pick<Journal, 'append'>
@@ -90,16 +93,17 @@ export function announceFirstShares(supervisor: Supervisor, tags: NodeTags): voi
 /** Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`, it does nothing. */
 export class Scheduler {
   readonly #deps: SchedulerDeps
-  readonly #file: StateFile<SavedState>
+  readonly #file: StateFile<SavedReplicas>
   readonly #placement: Placement
-  readonly #drains: KnownDrains
+  readonly #drains: Drains
+  readonly #completeDeploys: CompleteDeploys
   readonly #inTraffic: InTraffic
   readonly #services = new Map<string, ScaledService>()
   /** The services that have reached their number once. Removed services keep running until all have. */
   readonly #placed = new WeakSet<ScaledService>()
   readonly #timer: TickTimer
   readonly #passes: Listeners
-  #saved: SavedState | undefined
+  #saved: SavedReplicas | undefined
   #savedJson = ''
   #written: Promise<void> = Promise.resolve()
   #shares: ReadonlyMap<string, Share> = new Map()
@@ -112,7 +116,11 @@ export class Scheduler {
   #isLeaving = false
   #isStopped = false
 
-  private constructor(file: StateFile<SavedState>, saved: SavedState | undefined, deps: SchedulerDeps) {
+  private constructor(
+    file: StateFile<SavedReplicas>,
+    saved: SavedReplicas | undefined,
+    deps: SchedulerDeps,
+  ) {
     const { clock, log } = deps
     this.#deps = deps
     this.#file = file
@@ -121,7 +129,8 @@ export class Scheduler {
     const placement =
       saved && readSavedPlacement(saved.placement, Math.max(0, clock.wallMs() - saved.atMs))
     this.#placement = new Placement(placement, clock.nowMs())
-    this.#drains = new KnownDrains(saved?.drains ?? [], { ...deps, onChange: () => this.wake() })
+    this.#drains = new Drains(deps)
+    this.#completeDeploys = new CompleteDeploys(deps)
     this.#inTraffic = new InTraffic(deps)
     this.#timer = new TickTimer(clock, () => this.#pass())
     this.#passes = new Listeners('scheduler', log)
@@ -130,7 +139,7 @@ export class Scheduler {
   /** Never throws. */
   static async start(deps: SchedulerDeps, scope: Scope): Promise<Scheduler> {
     const { log, serf, peers, supervisor, overrides, path } = deps
-    const file = new StateFile(path, SavedState)
+    const file = new StateFile(path, SavedReplicas)
     const saved = await file.read().catch((failure: unknown) => {
       log.warn(
         { path, reason: messageOf(failure) },
@@ -145,6 +154,8 @@ export class Scheduler {
     scope.defer(supervisor.onChange(wake))
     scope.defer(supervisor.onConfigured(wake))
     scope.defer(overrides.onChange(wake))
+    scope.defer(scheduler.#drains.onChange(wake))
+    scope.defer(scheduler.#completeDeploys.onChange(wake))
     scope.defer(peers.answer(SHARE_CALL, service => scheduler.#answer(service)))
     scheduler.#pass()
     return scheduler
@@ -171,25 +182,19 @@ export class Scheduler {
 
   /** Notes that this host has got the version of a deploy. */
   tookDeploy(service: string, deploy: number): void {
-    this.#services.get(service)?.deploys.take(deploy, this.#deps.clock.wallMs())
-    this.wake()
-  }
-
-  /** Notes that a deploy is complete, and tells the ring. Hosts that did not take it are outdated from now on. */
-  finishedDeploy(service: string, deploy: number): void {
-    this.#services.get(service)?.deploys.finish(deploy, this.#deps.clock.wallMs())
+    this.#services.get(service)?.version.take(deploy, this.#deps.clock.wallMs())
     this.wake()
   }
 
   /** Returns the number for `tookDeploy` if only this host restarts. With that number, the host is not outdated. */
   presentDeploy(service: string): number {
-    return this.#services.get(service)?.deploys.present(this.#deps.clock.wallMs()) ?? 0
+    return this.#services.get(service)?.version.present(this.#deps.clock.wallMs()) ?? 0
   }
 
   /** No replica moves by itself while any host announces a deploy. A complete deploy also ends the announcement. */
   setDeploying(service: string, isDeploying: boolean): void {
-    const deploys = this.#services.get(service)?.deploys
-    if (deploys !== undefined) deploys.isDeploying = isDeploying
+    const version = this.#services.get(service)?.version
+    if (version !== undefined) version.isDeploying = isDeploying
     this.wake()
   }
 
@@ -264,7 +269,6 @@ export class Scheduler {
     this.#followConfiguration()
     if (this.#services.size === 0 && !hadServices) return this.#deps.supervisor.allowRemoving()
     this.#peers = this.#observePeers()
-    this.#drains.update()
     let decision = this.#placement.decide(this.#observe(), clock.nowMs())
     // The share must tell about a start or a stop before anybody can ask for it.
     while (decision.effects.map(effect => this.#perform(effect)).includes(true))
@@ -297,6 +301,7 @@ export class Scheduler {
         new ScaledService(template, saved, {
           ...this.#deps,
           drains: this.#drains,
+          completeDeploys: this.#completeDeploys,
           onChange: () => this.wake(),
         })
       service.configure(template)
@@ -483,7 +488,6 @@ export class Scheduler {
     const { clock, log, path } = this.#deps
     const facts = {
       hasKnownPeers: this.#hasKnownPeers,
-      drains: [...this.#drains.drains],
       services: [...this.#services.values()].map(service => service.saved()),
     }
     // The durations in placement's part change all the time. Its other values do not.

@@ -8,6 +8,7 @@ import { apiRequest } from '../../src/api/index.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
 import {
+  RING_KEY,
   askMany,
   PATIENT_CHECK,
   poolOf,
@@ -92,7 +93,7 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   const next = balancerOn(tier, 1, {}, { join: [tier.gossip(2)] })
   await untilReady(next, ['web-12'])
   expect((await stateOn(next, 'web-11'))?.state).toBe('drain')
-  expect(JSON.parse(readFileSync(join(next.directory, 's/drains.json'), 'utf8'))).toHaveLength(1)
+  expect(readFileSync(join(next.directory, 's/shared-state.json'), 'utf8')).toContain('drain/web-11')
 
   await tier.signal('web-11', 'KILL')
   await member.process.exited
@@ -255,11 +256,10 @@ test.concurrent('muster leave is refused for the last server and the last balanc
 
 test.concurrent('a balancer confirms the drain of its own service, also with a real Serf agent as its engine', async () => {
   await using tier = await Tier.open()
-  tier.defaultKey = undefined
   const engine = await tier.serf('lb-1', 1, ['-tag', 'role=balancer', '-profile', 'local'])
   const frontends = { http: { bind: `${tier.ip(2)}:8080`, pool: 'web' } }
   const first = tier.muster('lb-1', 2, {
-    cluster: { engine: 'serf', rpc: engine.rpc },
+    cluster: { engine: 'serf', rpc: engine.rpc, encrypt: RING_KEY },
     balancer: {
       stats: `${tier.ip(2)}:1936`,
       frontends,

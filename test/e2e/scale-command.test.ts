@@ -9,6 +9,7 @@ import {
   loadOn,
   PATIENT_CHECK,
   readyIn,
+  RING_KEY,
   Tier,
   type TierAgent,
   untilReady,
@@ -38,6 +39,7 @@ async function openSite(servers: number) {
   const path = (name: string) => join(tier.directory, name)
   const cluster = (host: number) => ({
     bind: tier.gossip(host),
+    encrypt: RING_KEY,
     join: [tier.gossip(1), tier.gossip(2)],
   })
   writeFileSync(path('scale.sh'), SCRIPT)

@@ -149,6 +149,7 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
   const stolen = await eventually(() => servedKey(tier, authority), Boolean)
   await orderWith(BALANCER, authority)
   await tier.ask(lb, 'keys', '--rotate') // the thief gets this key, too
+  await tier.ask(thief, 'drain', 'web-2', '--force', '--reason', 'forged')
   const [, rotated = ''] = /^(\S+) +\[3\/3\]$/m.exec(await tier.ask(thief, 'keys', '--list')) ?? []
 
   for (const agent of [lb, web]) replaceInFile(agent, RING, NEW_RING)

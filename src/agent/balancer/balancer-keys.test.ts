@@ -178,7 +178,10 @@ async function outcome(balancer: object): Promise<string> {
     const own = balancerConfigOf(config, { settings: settings }, '10.0.0.9')
     const view = new ServerView(settings, '10.0.0.9', silentLog)
     const command = haproxySpec(own, own.haproxy ?? 'haproxy').command.join(' ')
-    return `${command}\n${await preview(own, view.serversOf([MEMBER], 0))}`
+    return `${command}\n${await preview(
+      own,
+      view.serversOf([MEMBER], () => 0),
+    )}`
   } catch (refusal) {
     return `refused: ${(refusal as Error).message}`
   }

@@ -25,8 +25,8 @@ import { type ContainerSite, LabelRoutes, type RoutePlan } from '../../routes/in
 import type { Engine } from '../../serf/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { AgentConfig, BalancerSettings, ProviderSettings } from '../../config/index.ts'
-import { BalancerDrains, type BalancerForDrains, DrainsFile } from '../../drain/index.ts'
-import { concurrenciesIn, type PeerQueries, unreadyPoolsIn } from '../../cluster/index.ts'
+import { BalancerDrains, type BalancerForDrains } from '../../drain/index.ts'
+import { concurrenciesIn, type Peers, type SharedState, unreadyPoolsIn } from '../../cluster/index.ts'
 import type { DockerProvider, Providers } from '../../providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
@@ -38,7 +38,8 @@ import { haproxyProcessOf } from './haproxy-process.ts'
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
   readonly serf: Engine
-  readonly peers: PeerQueries
+  readonly peers: Peers
+  readonly state: SharedState
   readonly docker: DockerProvider
   readonly supervisor: Supervisor
   readonly journalWriter: JournalWriter
@@ -47,10 +48,10 @@ interface StartDeps extends Omit<Deps, 'random'> {
 interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
   readonly serf: Engine
-  readonly peers: PeerQueries
+  readonly peers: Peers
   readonly journal: Journal
   readonly balancer: Balancer
-  readonly file: DrainsFile
+  readonly state: SharedState
   readonly countRequests: BalancerForDrains['countRequests']
   readonly longSessions: BalancerForDrains['longSessions']
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
@@ -316,7 +317,7 @@ export async function startBalancing(
     providers,
     balancer,
     journal: journalWriter.journal,
-    file: new DrainsFile(join(config.state_dir, 'drains.json')),
+    state: deps.state,
     countRequests: haproxy.requestCounter(paths, clock, endpointsOf),
     serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),
     longSessions,
@@ -335,7 +336,6 @@ export async function startBalancing(
       if (spanMs > 0) balancing.balancer.addSample({ spanMs, servers, pools })
     }),
   )
-  await balancing.drains.load() // before the first `updateServers`, so drained servers stay drained
   scope.defer(balancing.drains.start())
   scope.defer(providers.onChange(causes => balancing.updateServers(causes)))
   scope.defer(

@@ -9,7 +9,7 @@ import type { Components } from '../component.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import type { AgentLog } from '../rpc/rpc.ts'
 import type { StartupAbort } from '../services/services.ts'
-import type { Peers } from '../../cluster/index.ts'
+import type { Peers, SharedState } from '../../cluster/index.ts'
 
 /** The things that the agent gets from its process. */
 export interface AgentDeps extends Deps {
@@ -44,6 +44,7 @@ export interface NodeContext extends HostContext {
   /** The same object as `serf`. Undefined if a real Serf agent does the gossip. */
   readonly gossip: Serf | undefined
   readonly peers: Peers
+  readonly state: SharedState
   /** The current ring keys. Undefined without encryption. */
   readonly keyring: Keyring | undefined
 }

@@ -19,6 +19,7 @@ import { EventLog, memberReport } from '../journal/event-log.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { rpcWarnings, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
+import { shareState } from './state.ts'
 import { announceFirstShares } from '../../scheduler/index.ts'
 
 /** A node that has just begun to gossip. */
@@ -66,7 +67,7 @@ export async function startGossip(
     warnings: () => [...keyWarnings(config), ...peers.warnings()],
   })
   const { journal } = journalWriter
-  return {
+  const newNode = {
     ...host,
     config,
     node,
@@ -81,6 +82,7 @@ export async function startGossip(
     firstTags,
     earlyEvents,
   }
+  return { ...newNode, state: await shareState(newNode) }
 }
 
 /** Gossips each change of this node's services. */

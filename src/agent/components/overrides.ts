@@ -1,4 +1,3 @@
-import { join } from 'node:path'
 import {
   NumberHistory,
   Overrides,
@@ -8,14 +7,12 @@ import {
   scaledNamesIn,
 } from '../../scaling/index.ts'
 import { hostsOf } from '../../cluster/index.ts'
-import type { Scheduler } from '../../scheduler/index.ts'
+import { CompleteDeploys, type Scheduler } from '../../scheduler/index.ts'
 import type { NewNode } from './gossip.ts'
 
 /** Keeps the numbers that operators have set with `muster scale`. */
-export function keepOverrides(node: NewNode): Promise<Overrides> {
-  const { config, scope } = node
-  const path = join(config.state_dir, 'overrides')
-  return Overrides.start(scaledNamesIn(config), { ...node, path }, scope)
+export function keepOverrides(node: NewNode): Overrides {
+  return new Overrides(scaledNamesIn(node.config), node, node.scope)
 }
 
 interface ReplicaParts {
@@ -28,7 +25,9 @@ interface ReplicaParts {
 export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: ReplicaParts): Overview {
   const { serf, journal, scope, components } = node
   const demands = scaling && (() => scaling.demands())
-  const overview = new Overview({ ...node, overrides, demands, problems: () => scheduler.problems() })
+  const completeDeploys = new CompleteDeploys(node)
+  const problems = () => scheduler.problems()
+  const overview = new Overview({ ...node, completeDeploys, overrides, demands, problems })
   components.add({
     api: {
       ...scaleCommands({ ...node, overview, overrides }),

@@ -8,6 +8,7 @@ import {
   type RegistryAccess,
   STARTERS,
 } from '../../providers/index.ts'
+import { CompleteDeploys } from '../../scheduler/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -27,7 +28,14 @@ export async function startProviders(
   const loopbackOf = (member: string, port: number) =>
     member === self ? services().find(spec => spec.isOnLoopback && spec.port === port)?.ip : undefined
   const members = new GossipProvider(
-    { clock, log, serf, memberlist: gossip?.memberlist, loopbackOf },
+    {
+      clock,
+      log,
+      serf,
+      memberlist: gossip?.memberlist,
+      loopbackOf,
+      completeDeploys: new CompleteDeploys(node),
+    },
     scope,
   )
   const deps = {

@@ -1,10 +1,10 @@
 import { componentLog } from '../../base/index.ts'
+import { Drains } from '../../drain/index.ts'
 import { loadRegistrations, REGISTRARS, type Registrations } from '../../providers/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { NewNode } from './gossip.ts'
-import { followDrains } from './known-drains.ts'
 import { registryAccessOf } from './providers.ts'
 
 /** Announces the services that have `register`. Until there is one, it loads nothing and does no work. */
@@ -19,7 +19,7 @@ export function registerServices(
   const update = () => {
     if (registrations !== undefined) return registrations.update()
     if (!supervisor.wanted('configuration').some(({ register }) => register !== undefined)) return
-    loading ??= createRegistrations(node, configuring, update).then(created => {
+    loading ??= createRegistrations(node, configuring).then(created => {
       if (isEnded) return undefined
       created.update()
       return (registrations = created)
@@ -32,6 +32,7 @@ export function registerServices(
   scope.defer(close)
   scope.defer(supervisor.onChange(update))
   scope.defer(supervisor.onConfigured(update))
+  scope.defer(new Drains(node).onChange(update))
   services.addDrain(async (service, signal) => (await loading)?.drain(service, signal))
   components.add({
     warnings: () => registrations?.warnings() ?? [],
@@ -43,9 +44,9 @@ export function registerServices(
   update()
 }
 
-async function createRegistrations(node: NewNode, configuring: Configuring, onChange: () => void) {
+async function createRegistrations(node: NewNode, configuring: Configuring) {
   const { serf, tags } = node
-  const drains = await followDrains(node, 'register', onChange)
+  const drains = new Drains(node)
   const isDrained = (service: ServiceStatus) => {
     const ofHost = drains.ofHost(node.node, service.spec.pool)
     // The scheduler stops each replica of a drained host when another host has replaced it.
@@ -60,6 +61,5 @@ async function createRegistrations(node: NewNode, configuring: Configuring, onCh
     registrars: REGISTRARS,
     access: () => registryAccessOf(configuring.inForce),
     isDrained,
-    beforeUpdate: () => drains.update(),
   })
 }

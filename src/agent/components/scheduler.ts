@@ -32,13 +32,12 @@ export async function scheduleReplicas(node: NewNode, overrides: Overrides): Pro
 /** Tells the hosts of replicas which of them this balancer has lost. That is quicker than gossip. */
 export function reportLostHosts(node: NewNode, balancing: Balancing | undefined): void {
   if (balancing === undefined) return
-  const { balancer, drains } = balancing
+  const { balancer } = balancing
   const onChange = (listener: () => void) => {
     const stops = [
       balancer.onCheck(listener),
       balancer.onDetection(listener),
       balancer.onReceipt(listener),
-      drains.onChange(listener),
     ]
     return () => stops.forEach(stop => stop())
   }
@@ -56,7 +55,6 @@ export function reportLostHosts(node: NewNode, balancing: Balancing | undefined)
       opinionOf,
       hasOutliers: () => balancer.hasOutliers(),
       pools,
-      drains: () => drains.active(),
       onChange,
     },
     node.scope,

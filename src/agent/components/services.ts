@@ -3,7 +3,7 @@ import { assert } from '../../base/index.ts'
 import { type Hosts, type ReportedDeploys, startDeploys } from '../../deploy/index.ts'
 import { drainCommands, OperatorDrains } from '../../drain/index.ts'
 import type { ContainerWatcher } from '../../providers/index.ts'
-import type { Scheduler } from '../../scheduler/index.ts'
+import { CompleteDeploys, type Scheduler } from '../../scheduler/index.ts'
 import {
   KILL_REPORTED_MS,
   KilledStops,
@@ -54,8 +54,8 @@ export function manageServices(
       },
       'POST /v1/deploy-step': async ({ service, deploy, step }) => {
         if (step === 'move') await scheduler.takeReplica(service)
-        else if (step === 'complete') scheduler.finishedDeploy(service, deploy)
         else scheduler.setDeploying(service, step === 'begun')
+        if (step === 'complete') scheduler.tookDeploy(service, deploy)
         return { step: 'noted' }
       },
       'GET /v1/rollout': ({ service }) => services.rollout(service),
@@ -95,7 +95,10 @@ export function manageDrains(
   if (addresses !== undefined) balancing?.drains.setAddresses(addresses)
   const connectionWaitMs = () => balancing?.settings().failover.drain
   node.components.add({
-    api: drainCommands({ ...node, drains, balancer: balancing, addresses, connectionWaitMs }),
+    api: {
+      ...drainCommands({ ...node, drains, balancer: balancing, addresses, connectionWaitMs }),
+      ...balancing?.drains.handlers(),
+    },
   })
   return drains
 }
@@ -117,6 +120,7 @@ export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys>
     {
       ...node,
       hosts,
+      completeDeploys: new CompleteDeploys(node),
       path: join(config.state_dir, 'deploys.json'),
       servicesInFiles: () => readConfig().services,
     },

@@ -1,10 +1,10 @@
 import { componentLog } from '../../base/index.ts'
 import { sharesIn } from '../../cluster/index.ts'
-import { TRAEFIK_CALL } from '../../drain/index.ts'
+import { Drains, TRAEFIK_CALL } from '../../drain/index.ts'
 import { appliesTo, type WantedServer } from '../../pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../providers/index.ts'
+import { CompleteDeploys } from '../../scheduler/index.ts'
 import type { NodeContext } from './context.ts'
-import { followDrains } from './known-drains.ts'
 
 /** Serves the ring's servers to Traefik, and tells stopping services whether Traefik still has them. */
 export async function feedTraefik(node: NodeContext): Promise<void> {
@@ -12,11 +12,14 @@ export async function feedTraefik(node: NodeContext): Promise<void> {
   const { api, cluster, balancer } = config
   if (api.traefik === undefined) return
   const log = componentLog(node.log, 'agent')
-  const members = new GossipProvider({ clock, log, serf, memberlist: gossip?.memberlist }, scope)
+  const members = new GossipProvider(
+    { clock, log, serf, completeDeploys: new CompleteDeploys(node), memberlist: gossip?.memberlist },
+    scope,
+  )
   if (balancer !== undefined) members.configure(balancer)
-  const drains = await followDrains(node, 'traefik')
+  const drains = new Drains(node)
   const drainOf = (server: WantedServer) => {
-    const found = drains.drains.filter(drain => appliesTo(drain, server))
+    const found = drains.all().filter(drain => appliesTo(drain, server))
     if (found.some(({ forced }) => forced)) return 'forced'
     // A drained host stops each replica itself, when another host has replaced it.
     return found.some(drain => drain.server !== server.host || !isReplica(server))
@@ -31,20 +34,14 @@ export async function feedTraefik(node: NodeContext): Promise<void> {
   const joinsOthers = cluster.join.length > 0 || cluster.discover !== undefined
   const { checks } = api.traefik
   const feed = new TraefikFeed({ clock, serf, members, drainOf, checks, joinsOthers })
-  const follow = () => {
-    members.list() // pings new members
-    drains.update()
-  }
+  const follow = () => void members.list() // pings new members
   follow()
   scope.defer(serf.onChange(follow))
   scope.defer(peers.answer(TRAEFIK_CALL, async server => ({ isInUse: feed.isInUse(server) })))
   components.add({
     api: {
       // Only a request with a key has a user.
-      'GET /v1/traefik': ({ user }) => {
-        drains.update()
-        return feed.fetch(user !== undefined)
-      },
+      'GET /v1/traefik': ({ user }) => feed.fetch(user !== undefined),
     },
   })
 }

@@ -36,3 +36,15 @@ export const DEPLOY_ENDS = [
 
 /** The times for which a balancer has figures. Each ends now. */
 export const RANGES = ['10m', '1h', '24h', '7d'] as const
+
+/** The limits of the state that all hosts share. Agents with different limits would never agree. */
+export const STATE_LIMITS = {
+  /** An entry as JSON, with its key and its writer. */
+  entryBytes: 1_024,
+  values: 1_024,
+  /** One balancer can store a drain for each of 200 hosts, in two pools. */
+  valuesOfWriter: 512,
+  tombstones: 512,
+  /** So many entries fit into the body of a request. */
+  entriesInRequest: 50,
+} as const

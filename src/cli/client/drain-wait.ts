@@ -30,7 +30,7 @@ export interface DrainOutcome {
 
 /**
  * Prints the progress every 2 s until the drain is complete or undone, the time is up, or
- * Ctrl-C is pressed. The balancers store the drain, so the local agent can restart
+ * Ctrl-C is pressed. The ring stores the drain, so the local agent can restart
  * meanwhile.
  */
 export async function waitForDrain(

@@ -107,7 +107,12 @@ async function standUp(script: Script = {}) {
   const append = (entry: object) => history.push(Object.values(entry).slice(2).join(': '))
   const startAgent = async () => {
     const scope = new Scope()
-    const host = { node: 'web-1', supervisor: {} as never, servicesInFiles: () => [] }
+    const host = {
+      node: 'web-1',
+      supervisor: {} as never,
+      servicesInFiles: () => [],
+      completeDeploys: { numberOf: () => 0, set: () => Promise.resolve() },
+    }
     const deps = { clock: quickClock(), log: silentLog, random: seededRandom(1), journal: { append } }
     let backend: ApiBackend | undefined
     scope.use(await startApi({ socketPath: socket }, { log: silentLog, backend: () => backend }))

@@ -21,7 +21,6 @@ const anyShare = fc
     marked: onHost,
     room: fc.nat(1),
     obstacle: fc.constantFrom(undefined, ...OBSTACLES),
-    deploy: fc.nat(2 ** 31 - 1),
     took: fc.nat(2 ** 31 - 1),
     megabytes: fc.nat(1_000),
     concurrency: fc.nat(64),

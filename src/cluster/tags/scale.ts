@@ -2,11 +2,10 @@
 import { createHash } from 'node:crypto'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/index.ts'
 import { type BalancerView, OBSTACLES, type Peer, type Share } from '../../placement/index.ts'
-import { type DrainRecord, isPoolName } from '../../pool/index.ts'
+import { isPoolName } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import {
   DOWN_TAG,
-  DRAINS_TAG,
   isBalancer,
   poolsIn,
   poolTag,
@@ -30,8 +29,7 @@ const NUMBERS = {
   stopping: ['e', HOST_REPLICAS_MAX],
   megabytes: ['g', 2 ** 24],
   concurrency: ['k', 1e6],
-  deploy: ['d', 2 ** 32],
-  took: ['t', 2 ** 32],
+  took: ['t', 9_999_999_999],
 } as const
 const FLAGS = {
   isEmptied: 'E',
@@ -120,17 +118,6 @@ export function wantedTags(wanted: ReadonlyMap<string, number>): Tags {
   return value === '' ? {} : { [WANTED_TAG]: value }
 }
 
-/** Returns a balancer's tag for its drains in force. */
-export function drainsTags(drains: readonly DrainRecord[]): Tags {
-  const keys = drains.map(({ server, pool, forced }) => [server, pool, forced].join()).sort()
-  return keys.length === 0 ? {} : { [DRAINS_TAG]: shortHashOf(keys.join(' '), 2 * HASH_LENGTH) }
-}
-
-/** Returns a text that changes with a balancer's drains. Undefined: it has none. */
-export function drainsVersionIn(tags: Tags): string | undefined {
-  return tags[DRAINS_TAG]
-}
-
 /**
  * Returns a balancer's tag for what it has lost. It has short hashes, because names are long.
  * @param hosts whose servers are all down, or `host:port` for one server. The most important is first
@@ -168,8 +155,8 @@ export function peerOf({ name, status, tags }: SerfMember): Peer {
 }
 
 /** Stands for a name where bytes are few. Two names can have the same hash. */
-function shortHashOf(text: string, length = HASH_LENGTH): string {
-  return createHash('sha256').update(text).digest('base64url').slice(0, length)
+function shortHashOf(text: string): string {
+  return createHash('sha256').update(text).digest('base64url').slice(0, HASH_LENGTH)
 }
 
 function keysOf<T extends object>(table: T): (keyof T)[] {

@@ -17,10 +17,8 @@ export const TRAEFIK_TAG = 'muster.traefik'
 /** A balancer's numbers of replicas, and the hosts that it has lost. `scale.ts` reads the values. */
 export const WANTED_TAG = 'muster.wanted'
 export const DOWN_TAG = 'muster.down'
-/** Its value changes with the operators' drains that a balancer has, so that other hosts ask for them. */
-export const DRAINS_TAG = 'muster.drains'
-/** The numbers that operators have set with `muster scale`. `overrides.ts` reads the value. */
-export const OVERRIDES_TAG = 'muster.set'
+/** The digest of the member's shared state. Only a few members announce each digest. */
+export const STATE_TAG = 'muster.state'
 
 const POOL_PREFIX = 'pool.'
 const SHARE_PREFIX = 'scale.'
@@ -56,10 +54,10 @@ export function scaledServicesIn(tags: Tags): string[] {
   return keys.map(key => key.slice(SHARE_PREFIX.length))
 }
 
-/** Removes the tags by which hosts and balancers agree on replicas. They change at each step. */
+/** Removes the tags by which hosts and balancers agree on replicas and on the shared state. They change at each step. */
 export function withoutScaleTags(tags: Tags): Tags {
   const isAboutScale = (key: string) =>
-    key.startsWith(SHARE_PREFIX) || [WANTED_TAG, DOWN_TAG, DRAINS_TAG, OVERRIDES_TAG].includes(key)
+    key.startsWith(SHARE_PREFIX) || [WANTED_TAG, DOWN_TAG, STATE_TAG].includes(key)
   return Object.fromEntries(Object.entries(tags).filter(([key]) => !isAboutScale(key)))
 }
 
@@ -86,4 +84,13 @@ export function isContainerAgent(tags: Tags): boolean {
 /** Returns a text that changes with the routes of the member's containers. Undefined: they have none. */
 export function routesVersionIn(tags: Tags): string | undefined {
   return tags[ROUTES_TAG]
+}
+
+/** Returns the tag for a digest of the shared state, or no tag for an empty digest. */
+export function stateTags(digest: string): Tags {
+  return digest === '' ? {} : { [STATE_TAG]: digest }
+}
+
+export function stateDigestIn(tags: Tags): string | undefined {
+  return tags[STATE_TAG]
 }

@@ -4,7 +4,7 @@ import { type Clock, deferred, formatAddress, ipToBytes } from '../../base/index
 import { addressUseOf } from '../../drain/index.ts'
 import type { ServerStatus } from '../../haproxy/index.ts'
 import type { JournalQuery } from '../../journal/index.ts'
-import { appliesTo, memberOf, operatorOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
+import { appliesTo, memberOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
 import { findReplicas } from '../../scaling/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import {
@@ -176,7 +176,7 @@ function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts):
       pool: record.pool,
       reason: record.reason,
       forced: record.forced,
-      by: operatorOf(record),
+      by: record.by,
       since: new Date(record.atMs).toISOString(),
       takenBack: false,
       sessions: drained.reduce((sum, { traffic }) => sum + (traffic?.sessions ?? 0), 0),
@@ -189,8 +189,7 @@ function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts):
   })
 }
 
-async function readDrains({ serf, clock, drains }: Sources): Promise<readonly DrainReport[]> {
-  if (balancersIn(serf).length === 0) return [] // only balancers drain servers
+async function readDrains({ clock, drains }: Sources): Promise<readonly DrainReport[]> {
   return (await withLimit(clock, drains())) ?? []
 }
 

@@ -23,7 +23,15 @@ providerConformance('gossip', async scope => {
     await member.join([formatAddress(serf.local())])
   }
   return {
-    provider: new GossipProvider({ ...deps, serf, memberlist: serf.memberlist }, scope),
+    provider: new GossipProvider(
+      {
+        ...deps,
+        serf,
+        memberlist: serf.memberlist,
+        completeDeploys: { numberOf: () => 0, onChange: () => () => undefined },
+      },
+      scope,
+    ),
     async add(name) {
       const port = 3000 + members.size
       await join(name, { 'pool.web': String(port) })

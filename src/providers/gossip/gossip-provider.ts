@@ -16,6 +16,11 @@ interface GossipDeps {
   /** Undefined if a real Serf agent does the gossip. Then members are not pinged. */
   readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'> | undefined
   readonly loopbackOf?: LoopbackOf
+  /** The number of each service's last complete deploy. */
+  readonly completeDeploys: {
+    numberOf(service: string): number
+    onChange(listener: () => void): () => void
+  }
 }
 
 const CAUSES_MAX = 32
@@ -40,6 +45,7 @@ export class GossipProvider implements Provider {
     const report = () => this.#changes.notify(this.#causes.splice(0))
     scope.defer(serf.onEvent(event => this.#addCauses(event)))
     scope.defer(serf.onChange(report))
+    scope.defer(deps.completeDeploys.onChange(report))
     if (memberlist === undefined) return
     const pings = new MemberPings({
       clock,
@@ -54,14 +60,14 @@ export class GossipProvider implements Provider {
 
   /** Also begins to ping new members. The servers of a reaped member are in one more list. */
   list(): ServerList {
-    const { serf, clock } = this.#deps
+    const { serf, clock, completeDeploys } = this.#deps
     const all = serf.members()
     const self = serf.local().name
     const others = all.filter(({ name }) => name !== self)
     if (others.some(({ status }) => status === 'alive')) this.#joinedAtMs ??= clock.nowMs()
     this.#pings?.follow(others.filter(({ tags }) => mayHaveServers(tags)))
     const servers = this.#view
-      .serversOf(all, clock.wallMs())
+      .serversOf(all, service => completeDeploys.numberOf(service))
       .map(server => ({ ...server, agent: this.#pings?.agentOf(server.host) }))
     const members = new Map(all.map(member => [member.name, livenessOf(member)]))
     const { invalidTagCount } = this.#view

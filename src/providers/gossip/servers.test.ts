@@ -7,7 +7,7 @@ test('a server that its member has withdrawn counts as left as soon as the membe
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const livenessAfter = (status: SerfMember['status'], tags: SerfMember['tags']) => {
     const member = { name: 'web-1', ip: '10.0.0.1', port: 7946, tags, status } as SerfMember
-    return view.serversOf([member], 0).map(({ liveness }) => liveness)
+    return view.serversOf([member], () => 0).map(({ liveness }) => liveness)
   }
   expect(livenessAfter('alive', { 'pool.web': '3000' })).toEqual(['alive'])
   expect(livenessAfter('alive', {})).toEqual(['withdrawn'])
@@ -17,19 +17,18 @@ test('a server that its member has withdrawn counts as left as soon as the membe
 
 test('the servers of a host that has missed a deploy are outdated before the host knows it', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
-  const outdatedOf = (...shares: string[]) => {
+  const outdatedOf = (complete: number, ...shares: string[]) => {
     const members = shares.map((share, index) => {
       const tags = { 'pool.web': '3000', 'scale.web': `a2b2r1${share}@` }
       return { name: `web-${index + 1}`, ip: `10.0.0.${index + 1}`, tags, status: 'alive' }
     })
-    const servers = view.serversOf(members as unknown as SerfMember[], 1_000_000)
+    const servers = view.serversOf(members as unknown as SerfMember[], () => complete)
     return servers.filter(({ isOutdated }) => isOutdated).map(({ host }) => host)
   }
-  expect(outdatedOf('d900t950', 'd900')).toEqual([]) // a deploy runs
-  expect(outdatedOf('d950', 'd900t950')).toEqual([]) // web-2 has not heard of its end
-  expect(outdatedOf('d950', '')).toEqual([]) // a new agent of web-2 starts
-  expect(outdatedOf('d950', 'd900')).toEqual(['web-2'])
-  expect(outdatedOf('d950', '')).toEqual(['web-2'])
-  expect(outdatedOf('d950', 'd950O')).toEqual(['web-2'])
-  expect(outdatedOf('d4000000000', 'd950')).toEqual([]) // forged
+  expect(outdatedOf(900, 't950', 't900')).toEqual([]) // a deploy runs
+  expect(outdatedOf(950, 't950', '')).toEqual([]) // a new agent of web-2 starts
+  expect(outdatedOf(950, 't950', 't900')).toEqual(['web-2'])
+  expect(outdatedOf(950, 't950', '')).toEqual(['web-2'])
+  expect(outdatedOf(900, 't950', 't900O')).toEqual(['web-2']) // web-2 has heard of the deploy first
+  expect(outdatedOf(950, 't4000000000', 't950')).toEqual([]) // a tag makes no other host outdated
 })

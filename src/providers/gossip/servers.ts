@@ -1,7 +1,6 @@
 import type { WantedServer } from '../../pool/index.ts'
-import { groupBy, type Log } from '../../base/index.ts'
+import { type Log } from '../../base/index.ts'
 import type { BalancerSettings } from '../../haproxy/index.ts'
-import { hasMissedDeploy, highestDeploy } from '../../placement/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import {
   type Endpoint,
@@ -59,9 +58,13 @@ export class ServerView {
   /**
    * Returns all servers that members announce or have withdrawn, with the state of their
    * members. The servers of a reaped member are returned once more, then forgotten.
+   * @param completeDeployOf returns the number of a service's last complete deploy
    */
-  serversOf(members: readonly SerfMember[], wallMs: number): WantedServer[] {
-    this.#findOutdated(members, wallMs)
+  serversOf(
+    members: readonly SerfMember[],
+    completeDeployOf: (service: string) => number,
+  ): WantedServer[] {
+    this.#findOutdated(members, completeDeployOf)
     const names = new Set(members.map(member => member.name))
     const reaped = [...this.#serversByMember].filter(([name]) => !names.has(name))
     const reapedServers = reaped.flatMap(([, servers]) =>
@@ -72,17 +75,16 @@ export class ServerView {
   }
 
   /** A host that comes back still has its old tags. So its servers are known as outdated before it knows that itself. */
-  #findOutdated(members: readonly SerfMember[], wallMs: number): void {
+  #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
     const all = members.flatMap(({ name, tags }) =>
       [...sharesIn(tags)].map(([service, share]) => ({ service, share, key: `${name} ${share.pool}` })),
     )
-    const outdated = [...groupBy(all, ({ service }) => service).values()].flatMap(hosts => {
-      const deploys = hosts.map(({ share }) => share.deploy)
-      const complete = highestDeploy(deploys, wallMs)
-      return hosts.filter(
-        ({ share, key }) => hasMissedDeploy(share, complete) ?? this.#outdated.has(key),
-      )
-    })
+    // An agent that has just started has not told its version yet, so its host stays as it was.
+    const outdated = all.filter(({ service, share, key }) =>
+      share.took === 0
+        ? this.#outdated.has(key)
+        : share.isOutdated || share.took < completeDeployOf(service),
+    )
     this.#outdated = new Set(outdated.map(({ key }) => key))
   }
 

@@ -90,7 +90,7 @@ export const REPLICA_DIAGNOSES = {
   'missed-deploy': {
     severity: 'wrong',
     sentence: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica starts there while another host serves. Put the new version there, then run there: muster restart ${about.name}`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas?.deployedBy} has reported`}, so no replica starts there while another host serves. Put the new version there, then run there: muster restart ${about.name}`,
     headline: { prefix: 'A host of', present: 'has missed a deploy', past: 'had missed a deploy' },
     cause: about => say`${outdatedHosts(about)} may have the old version, and starts no replica`,
     advice: about => [

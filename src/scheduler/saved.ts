@@ -13,18 +13,12 @@ const SavedService = z.object({
 })
 export type SavedService = z.output<typeof SavedService>
 
-export const SavedDrains = z.array(
-  z.object({ server: z.string(), pool: z.string().optional(), forced: z.boolean() }),
-)
-
 /** The facts that a host cannot learn again from the ring at once. */
-export const SavedState = z.object({
+export const SavedReplicas = z.object({
   /** Wall clock. */
   atMs: amount,
   placement: z.unknown(),
   hasKnownPeers: z.boolean(),
-  /** The operators' drains of this host and its servers. */
-  drains: SavedDrains,
   services: z.array(SavedService),
 })
-export type SavedState = z.output<typeof SavedState>
+export type SavedReplicas = z.output<typeof SavedReplicas>

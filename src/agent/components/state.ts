@@ -1,0 +1,15 @@
+import { join } from 'node:path'
+import { componentLog, StateFile } from '../../base/index.ts'
+import { type NodeTags, SavedState, SharedState } from '../../cluster/index.ts'
+import type { NodeContext } from './context.ts'
+
+/** Loads this node's copy of the state that all hosts share, and keeps it equal to the others. */
+export async function shareState(
+  node: Omit<NodeContext, 'state'> & { readonly tags: NodeTags },
+): Promise<SharedState> {
+  const { config, scope, components } = node
+  const file = new StateFile(join(config.state_dir, 'shared-state.json'), SavedState)
+  const state = await SharedState.start({ ...node, log: componentLog(node.log, 'agent'), file }, scope)
+  components.add({ api: { 'POST /v1/state': request => state.answer(request) } })
+  return state
+}

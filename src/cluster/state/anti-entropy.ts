@@ -1,0 +1,142 @@
+/** Decides when this node announces the digest of its map, and with whom it syncs. */
+import { backoffMs, type Clock, type Random, shuffle, TickTimer } from '../../base/index.ts'
+import type { Engine } from '../../serf/index.ts'
+import { stateDigestIn } from '../tags/tags.ts'
+
+/** So many members announce one digest. The others stay silent, so a write changes few tags in a large ring. */
+const ANNOUNCERS = 3
+/** A node delays a change of its tag by up to this time for each member, so that it sees who was quicker. */
+const DELAY_MS_PER_MEMBER = 100
+const SYNCS_AT_ONCE_MAX = 2
+/** The pause after a sync that has failed, or has brought nothing new. */
+const BACKOFF = { minMs: 200, maxMs: 30_000 }
+const FORMER_DIGESTS_MAX = 16
+
+export interface AntiEntropyDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly serf: Pick<Engine, 'local' | 'members'>
+  /** Returns the digest of this node's map. */
+  readonly digest: () => string
+  /** Sets this node's tag. An empty digest removes the tag. */
+  readonly announce: (digest: string) => void
+  /** Exchanges entries with a member. Never rejects. */
+  readonly sync: (node: string) => Promise<unknown>
+}
+
+interface Announcer {
+  readonly name: string
+  readonly digest: string
+}
+
+/** Some alive member announces each version of the map, and each node syncs with members that announce another version. */
+export class AntiEntropy {
+  readonly #deps: AntiEntropyDeps
+  readonly #timer: TickTimer
+  /** The digests that this node's map has had. A member that announces one of them has no news. */
+  #digests: readonly string[] = []
+  #announced = ''
+  #tagDueMs: number | undefined
+  /** Maps the name of a member to the digest for which a sync runs. */
+  readonly #syncing = new Map<string, string>()
+  readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
+  #isStopped = false
+
+  constructor(deps: AntiEntropyDeps) {
+    this.#deps = deps
+    this.#timer = new TickTimer(deps.clock, () => this.pass())
+  }
+
+  /** Announces a write of this node. It needs no delay, because no other member has it. */
+  announceNow(): void {
+    this.#announce(this.#deps.digest())
+    this.pass()
+  }
+
+  /** True if a member announces a version of the map that this node has not had. */
+  isBehind(): boolean {
+    return this.#announcers().some(({ digest }) => this.#isNews(digest))
+  }
+
+  /** Call it when the members or the map have changed. */
+  pass(): void {
+    if (this.#isStopped) return
+    const own = this.#deps.digest()
+    if (this.#digests[0] !== own) this.#digests = [own, ...this.#digests].slice(0, FORMER_DIGESTS_MAX)
+    const nowMs = this.#deps.clock.nowMs()
+    const announcers = this.#announcers()
+    this.#updateTag(announcers, nowMs)
+    this.#startSyncs(announcers, nowMs)
+    const pauseEnds = [...this.#pauses.values()].map(({ untilMs }) => untilMs)
+    const dueTimes = [this.#tagDueMs ?? nowMs, ...pauseEnds].filter(dueMs => dueMs > nowMs)
+    if (dueTimes.length > 0) this.#timer.schedule(Math.min(...dueTimes))
+  }
+
+  /** Can be called twice. */
+  stop(): void {
+    this.#isStopped = true
+    this.#timer.stop()
+  }
+
+  #updateTag(announcers: readonly Announcer[], nowMs: number): void {
+    const { serf, random } = this.#deps
+    const own = this.#deps.digest()
+    const self = serf.local().name
+    // Of too many announcers, those with the lowest names go on.
+    const others = announcers.filter(
+      ({ name, digest }) => digest === own && (this.#announced !== own || name < self),
+    )
+    const wanted = others.length < ANNOUNCERS ? own : ''
+    if (wanted === this.#announced) {
+      this.#tagDueMs = undefined
+      return
+    }
+    this.#tagDueMs ??= nowMs + random.below(DELAY_MS_PER_MEMBER * serf.members().length + 1)
+    if (nowMs >= this.#tagDueMs) this.#announce(wanted)
+  }
+
+  #announce(digest: string): void {
+    this.#announced = digest
+    this.#tagDueMs = undefined
+    this.#deps.announce(digest)
+  }
+
+  #startSyncs(announcers: readonly Announcer[], nowMs: number): void {
+    const withNews = announcers.filter(({ digest }) => this.#isNews(digest))
+    for (const [name, { untilMs }] of this.#pauses)
+      if (nowMs >= untilMs && !withNews.some(member => member.name === name)) this.#pauses.delete(name)
+    for (const member of shuffle(withNews, this.#deps.random)) {
+      if (this.#syncing.size === SYNCS_AT_ONCE_MAX) return
+      const isPaused = nowMs < (this.#pauses.get(member.name)?.untilMs ?? nowMs)
+      const isRunning =
+        this.#syncing.has(member.name) || [...this.#syncing.values()].includes(member.digest)
+      if (!isPaused && !isRunning) void this.#sync(member)
+    }
+  }
+
+  async #sync({ name, digest }: Announcer): Promise<void> {
+    const { clock } = this.#deps
+    const before = this.#deps.digest()
+    this.#syncing.set(name, digest)
+    await this.#deps.sync(name)
+    this.#syncing.delete(name)
+    // The pause after a success keeps a member with endless news from using up this agent's time.
+    const count = this.#deps.digest() === before ? (this.#pauses.get(name)?.count ?? 0) + 1 : 0
+    this.#pauses.set(name, { count, untilMs: clock.nowMs() + backoffMs(BACKOFF, count) })
+    this.pass()
+  }
+
+  #isNews(digest: string): boolean {
+    return digest !== this.#deps.digest() && !this.#digests.includes(digest)
+  }
+
+  #announcers(): Announcer[] {
+    const { serf } = this.#deps
+    const self = serf.local().name
+    return serf.members().flatMap(({ name, status, tags }) => {
+      const digest = stateDigestIn(tags)
+      const isUp = status === 'alive' || status === 'leaving'
+      return isUp && name !== self && digest !== undefined ? { name, digest } : []
+    })
+  }
+}

@@ -1,0 +1,99 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { STATE_LIMITS, type StateEntry } from '../../api/index.ts'
+import { seededRandom } from '../../base/index.ts'
+import { ReplicatedMap } from './replicated-map.ts'
+
+const NOW = 1_795_000_000_000
+const CENTURY_MS = 36_500 * 86_400_000
+const REFUSED = expect.objectContaining({ code: 'API_REFUSED' })
+
+function entriesOf(count: number, writer: string, value: string | undefined): StateEntry[] {
+  return Array.from({ length: count }, (_, at) => ({
+    key: `${writer}-${at}`,
+    value,
+    stamp: NOW + at,
+    writer,
+  }))
+}
+
+test('maps agree, whatever the order and the number of the entries that they get', () => {
+  const entry = fc.record({
+    key: fc.constantFrom('a', 'b'),
+    value: fc.constantFrom('1', '2', undefined),
+    stamp: fc.integer({ min: 1, max: 2 }),
+    writer: fc.constantFrom('x', 'y'),
+  })
+  fc.assert(
+    fc.property(fc.array(entry, { minLength: 2 }), entries => {
+      const [first, second] = [new ReplicatedMap(), new ReplicatedMap()]
+      for (const next of entries) first.merge([next], NOW)
+      for (const next of [...entries.toReversed(), ...entries]) second.merge([next], 0)
+      expect(second.entries()).toEqual(first.entries())
+      expect(second.digest).toBe(first.digest)
+    }),
+  )
+})
+
+test('maps that have too many entries together agree after a few exchanges', () => {
+  const random = seededRandom(1)
+  const randomEntry = (): StateEntry => ({
+    key: `key-${random.below(3_000)}`,
+    value: random.below(3) === 0 ? undefined : '1',
+    stamp: random.below(100),
+    writer: ['x', 'x', 'x', 'y', 'z'][random.below(5)] ?? '',
+  })
+  const maps = [1, 2, 3].map(() => new ReplicatedMap(Array.from({ length: 2_500 }, randomEntry)))
+  for (let round = 0; round < 3; round++)
+    for (const map of maps) for (const other of maps) map.merge(other.entries(), NOW)
+  expect(new Set(maps.map(({ digest }) => digest)).size).toBe(1)
+  const entries = maps[0]?.entries() ?? []
+  const values = entries.filter(({ value }) => value !== undefined)
+  expect(values).toHaveLength(STATE_LIMITS.values)
+  expect(values.filter(({ writer }) => writer === 'x')).toHaveLength(STATE_LIMITS.valuesOfWriter)
+  expect(entries).toHaveLength(STATE_LIMITS.values + STATE_LIMITS.tombstones)
+})
+
+test('a host in 1970 takes the entries of others, and can replace them', () => {
+  const [right, wrong] = [new ReplicatedMap(), new ReplicatedMap()]
+  right.write('web', '1', 'z', NOW)
+  wrong.merge(right.entries(), 0)
+  wrong.write('web', '2', 'a', 0)
+  right.merge(wrong.entries(), NOW)
+  expect(right.get('web')?.value).toBe('2')
+})
+
+test('the highest stamp that a map accepts can be replaced a moment later', () => {
+  const forged = (stamp: number) => [{ key: 'web', value: '0', stamp, writer: 'thief' }]
+  const [first, second] = [new ReplicatedMap(), new ReplicatedMap()]
+  expect(first.merge(forged(NOW + CENTURY_MS + 1), NOW)).toEqual([])
+  for (const map of [first, second]) expect(map.merge(forged(NOW + CENTURY_MS), NOW)).toHaveLength(1)
+  first.write('web', '5', 'a', NOW)
+  second.merge(first.entries(), NOW + 1)
+  expect(second.get('web')?.value).toBe('5')
+})
+
+test('a write above a limit is refused, but a full map still takes changes and deletions', () => {
+  const map = new ReplicatedMap(entriesOf(STATE_LIMITS.valuesOfWriter, 'x', '1'))
+  expect(() => map.write('new', '1', 'x', NOW)).toThrow(REFUSED)
+  expect(() => map.write('new', `"${'1'.repeat(STATE_LIMITS.entryBytes)}"`, 'y', NOW)).toThrow(REFUSED)
+  map.merge(entriesOf(STATE_LIMITS.values - STATE_LIMITS.valuesOfWriter, 'y', '1'), NOW)
+  expect(() => map.write('new', '1', 'z', NOW)).toThrow(REFUSED)
+  map.write('x-0', '2', 'x', 0)
+  map.write('x-1', undefined, 'z', 0)
+  map.write('new', '3', 'z', 0)
+  expect(['x-0', 'x-1', 'new'].map(key => map.get(key)?.value)).toEqual(['2', undefined, '3'])
+})
+
+test('a deleted value stays away until its tombstone is the oldest of too many', () => {
+  const old = { key: 'web', value: '1', stamp: 1, writer: 'away' }
+  const map = new ReplicatedMap([old])
+  map.write('web', undefined, 'a', 2)
+  map.merge([...entriesOf(STATE_LIMITS.tombstones - 1, 'x', undefined), old], NOW)
+  expect(map.get('web')).toMatchObject({ value: undefined, writer: 'a' })
+  map.write('other', undefined, 'a', NOW)
+  map.merge([old], NOW)
+  expect(map.get('web')).toEqual(old)
+  map.write('web', undefined, 'a', 0) // its clock is behind all tombstones
+  expect(map.get('web')).toMatchObject({ value: undefined, writer: 'a' })
+})

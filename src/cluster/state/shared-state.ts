@@ -1,0 +1,233 @@
+import { createHash } from 'node:crypto'
+import * as z from 'zod'
+import {
+  type AnswerOf,
+  KeyNeededError,
+  type RequestOf,
+  STATE_LIMITS,
+  type StateEntry,
+} from '../../api/index.ts'
+import { type RingKeys, StateEntrySchema } from '../../api/server.ts'
+import {
+  type Clock,
+  Listeners,
+  type Log,
+  messageOf,
+  type Random,
+  type Scope,
+  type StateFile,
+  type Timer,
+} from '../../base/index.ts'
+import type { Engine } from '../../serf/index.ts'
+import type { PeerRequests } from '../peers/requests.ts'
+import type { NodeTags } from '../tags/node-tags.ts'
+import { stateTags } from '../tags/tags.ts'
+import { AntiEntropy } from './anti-entropy.ts'
+import { type EntryChange, ReplicatedMap } from './replicated-map.ts'
+import { Table } from './table.ts'
+
+const SYNC = 'POST /v1/state'
+const ANSWER_MS = 2_000
+/** The keyring has no events, so the agent looks for a rotation this often. */
+const KEY_CHECK_MS = 1_000
+
+export const SavedState = z.object({
+  /** Hashes of the ring keys that were installed when the file was written. */
+  keyIds: z.array(z.string()),
+  entries: z.array(StateEntrySchema),
+})
+export type SavedState = z.output<typeof SavedState>
+
+interface StateDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+  readonly serf: Pick<Engine, 'local' | 'members' | 'onChange'>
+  readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
+  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  /** Undefined without a ring key. */
+  readonly keyring: RingKeys | undefined
+  readonly file: Pick<StateFile<SavedState>, 'read' | 'write' | 'whenWritten'>
+}
+
+/**
+ * This node's copy of the replicated map, which holds what all hosts must agree on. Each agent has all entries,
+ * and keeps them on disk. Modules use it through a `Table`.
+ */
+export class SharedState {
+  readonly #deps: StateDeps
+  readonly #map: ReplicatedMap
+  readonly #antiEntropy: AntiEntropy
+  readonly #changes: Listeners<readonly EntryChange[]>
+  /** The entries of `#map`. Tables see a change by the identity of this list. */
+  #entries: readonly StateEntry[]
+  #savedKeyIds: readonly string[]
+  #keyTimer: Timer | undefined
+  #isStopped = false
+
+  private constructor(saved: SavedState | undefined, deps: StateDeps) {
+    this.#deps = deps
+    this.#map = new ReplicatedMap(saved?.entries)
+    this.#entries = this.#map.entries()
+    this.#savedKeyIds = saved?.keyIds ?? []
+    this.#changes = new Listeners('shared state', deps.log)
+    this.#antiEntropy = new AntiEntropy({
+      ...deps,
+      digest: () => this.#map.digest,
+      announce: digest => deps.tags.setScaleTags('state', stateTags(digest)),
+      sync: node => this.syncWith([node]),
+    })
+  }
+
+  /** Never throws. The end of `scope` stops it. */
+  static async start(deps: StateDeps, scope: Scope): Promise<SharedState> {
+    const state = new SharedState(await readSaved(deps), deps)
+    scope.defer(() => state.#stop())
+    if (!deps.peers.canAsk(SYNC)) return state
+    scope.defer(deps.serf.onChange(() => state.#antiEntropy.pass()))
+    state.#antiEntropy.pass()
+    state.#followKeys()
+    return state
+  }
+
+  /** @param prefix one word that no other table has */
+  table<T>(prefix: string, schema: z.ZodType<T>): Table<T> {
+    const store = {
+      entries: () => this.#entries,
+      write: (key: string, value: string | undefined) => this.#write(key, value),
+      onChange: (listener: (changes: readonly EntryChange[]) => void) => this.#changes.add(listener),
+    }
+    return new Table(store, prefix, schema)
+  }
+
+  /** True while a member announces entries that this node may lack. */
+  isBehind(): boolean {
+    return this.#antiEntropy.isBehind()
+  }
+
+  /** @throws KeyNeededError if this node has other members, and cannot give them what it writes */
+  assertCanWrite(): void {
+    const { serf, peers } = this.#deps
+    const self = serf.local().name
+    const isAlone = serf.members().every(({ name, status }) => name === self || status === 'left')
+    if (!isAlone && !peers.canAsk(SYNC)) throw new KeyNeededError('ring')
+  }
+
+  /**
+   * Exchanges entries with these nodes now, without a wait for gossip. Never throws.
+   * @returns the nodes that have answered. They and this node have each other's entries on disk
+   */
+  async syncWith(nodes: readonly string[]): Promise<string[]> {
+    const { serf, log } = this.#deps
+    const syncs = nodes.map(async node => {
+      try {
+        if (node !== serf.local().name) await this.#pushPull(node)
+        return node
+      } catch (failure) {
+        log.debug({ member: node, reason: messageOf(failure) }, 'cannot sync the shared state')
+        return []
+      }
+    })
+    return (await Promise.all(syncs)).flat()
+  }
+
+  /** Answers another node's sync. */
+  async answer({ body }: RequestOf<typeof SYNC>): Promise<AnswerOf<typeof SYNC>> {
+    await this.#merge(body.entries)
+    return body.digest === this.#map.digest ? {} : { entries: this.#entries }
+  }
+
+  async #pushPull(node: string): Promise<void> {
+    const exchange = async (entries: readonly StateEntry[]) => {
+      const body = { digest: this.#map.digest, entries }
+      const answer = await this.#deps.peers.ask(node, SYNC, { body }, { timeoutMs: ANSWER_MS })
+      await this.#merge(answer.entries ?? [])
+      return answer.entries
+    }
+    const theirs = await exchange([])
+    const missing = theirs === undefined ? [] : this.#map.missingIn(theirs)
+    while (missing.length > 0) await exchange(missing.splice(0, STATE_LIMITS.entriesInRequest))
+  }
+
+  async #write(key: string, value: string | undefined): Promise<void> {
+    const { serf, clock, peers } = this.#deps
+    if (value !== undefined) this.assertCanWrite() // without a key, a deletion can still end what this host has set alone
+    const saved = this.#commit(this.#map.write(key, value, serf.local().name, clock.wallMs()))
+    if (peers.canAsk(SYNC)) this.#antiEntropy.announceNow()
+    await saved
+  }
+
+  async #merge(entries: readonly StateEntry[]): Promise<void> {
+    if (this.#isStopped) return
+    const changes = entries.length === 0 ? [] : this.#map.merge(entries, this.#deps.clock.wallMs())
+    if (changes.length === 0) return await this.#deps.file.whenWritten()
+    this.#antiEntropy.pass()
+    await this.#commit(changes)
+  }
+
+  #commit(changes: readonly EntryChange[]): Promise<void> {
+    this.#entries = this.#map.entries()
+    const saved = this.#save()
+    this.#changes.notify(changes)
+    return saved
+  }
+
+  /** Never rejects: a full disk must not keep an operator from draining a server. */
+  async #save(): Promise<void> {
+    const { file, keyring, log } = this.#deps
+    const keyIds = keyIdsOf(keyring)
+    this.#savedKeyIds = keyIds
+    try {
+      await file.write({ keyIds, entries: [...this.#entries] })
+    } catch (failure) {
+      log.warn(
+        { reason: messageOf(failure) },
+        'cannot save the shared state; it stays in force, and the next agent gets it from other members',
+      )
+    }
+  }
+
+  #followKeys(): void {
+    this.#saveIfKeysChanged()
+    this.#keyTimer = this.#deps.clock.after(KEY_CHECK_MS, () => this.#followKeys())
+  }
+
+  #saveIfKeysChanged(): void {
+    if (this.#entries.length === 0) return
+    if (keyIdsOf(this.#deps.keyring).join() !== this.#savedKeyIds.join()) void this.#save()
+  }
+
+  async #stop(): Promise<void> {
+    this.#isStopped = true
+    this.#antiEntropy.stop()
+    this.#keyTimer?.cancel()
+    this.#saveIfKeysChanged()
+    await this.#deps.file.whenWritten()
+  }
+}
+
+/** Ignores a file that shares no key with this agent, because a thief of the old key may have written its entries. */
+async function readSaved({ file, keyring, log }: StateDeps): Promise<SavedState | undefined> {
+  const saved = await file.read().catch((failure: unknown) => {
+    log.warn(
+      { reason: messageOf(failure) },
+      'cannot read the shared state; asking other members for it',
+    )
+    return undefined
+  })
+  // Without a key, only this host's operator could write.
+  if (saved === undefined || saved.keyIds.length === 0) return saved
+  if (keyIdsOf(keyring).some(id => saved.keyIds.includes(id))) return saved
+  log.warn(
+    { entries: saved.entries.length },
+    'the ring key is new, so the drains, the numbers of muster scale and the deploy numbers on disk are discarded',
+  )
+  await file.write({ keyIds: keyIdsOf(keyring), entries: [] }).catch(() => undefined) // the next start discards it again
+  return undefined
+}
+
+function keyIdsOf(keyring: RingKeys | undefined): string[] {
+  const idOf = (key: Uint8Array) =>
+    createHash('sha256').update('muster state').update(key).digest('hex').slice(0, 16)
+  return (keyring?.keys ?? []).map(idOf)
+}

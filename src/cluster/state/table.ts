@@ -1,0 +1,105 @@
+import type * as z from 'zod'
+import { RefusedError, type StateEntry } from '../../api/index.ts'
+import type { EntryChange } from './replicated-map.ts'
+
+/** A valid value of a table. */
+export interface Row<T> {
+  readonly name: string
+  readonly value: T
+  /** The node that has written the value. This is a claim: each member can write any name. */
+  readonly writer: string
+}
+
+/** A name of a table has been set or deleted. */
+export interface RowChange<T> {
+  readonly name: string
+  readonly before: T | undefined
+  readonly after: T | undefined
+  /** Undefined if nobody has deleted the name, but a limit of the map has dropped it. */
+  readonly writer: string | undefined
+}
+
+/** The part of the shared state that a table needs. */
+export interface EntryStore {
+  entries(): readonly StateEntry[]
+  write(key: string, value: string | undefined): Promise<void>
+  onChange(listener: (changes: readonly EntryChange[]) => void): () => void
+}
+
+/** The entries of the shared state whose keys have one prefix. A value that does not fit the schema is invisible. */
+export class Table<T> {
+  readonly #store: EntryStore
+  readonly #prefix: string
+  readonly #schema: z.ZodType<T>
+  /** The valid rows of `#parsedEntries`. A balancer reads its drains for each server in each pass. */
+  #rows: ReadonlyMap<string, Row<T>> = new Map()
+  #parsedEntries: readonly StateEntry[] | undefined
+
+  constructor(store: EntryStore, prefix: string, schema: z.ZodType<T>) {
+    this.#store = store
+    this.#prefix = `${prefix}/`
+    this.#schema = schema
+  }
+
+  get(name: string): Row<T> | undefined {
+    return this.#currentRows().get(name)
+  }
+
+  /** Returns the rows, sorted by name. */
+  entries(): Row<T>[] {
+    return [...this.#currentRows().values()]
+  }
+
+  /**
+   * Sets a value on this node at once. Resolves when it is on this node's disk. Other nodes get it soon after.
+   * @throws RefusedError if the value is invalid or exceeds a limit, KeyNeededError. Then nothing is changed
+   */
+  async set(name: string, value: T): Promise<void> {
+    const [issue] = this.#schema.safeParse(value).error?.issues ?? []
+    if (issue !== undefined)
+      throw new RefusedError(`${issue.path.join('.')}: ${issue.message}; nothing is changed`)
+    await this.#store.write(this.#prefix + name, JSON.stringify(value))
+  }
+
+  /** Deletes a name as `set` writes one, also if this node knows no value for it. Never rejects. */
+  delete(name: string): Promise<void> {
+    return this.#store.write(this.#prefix + name, undefined)
+  }
+
+  /** Reports the writes of all nodes. @returns a function that removes the listener */
+  onChange(listener: (changes: readonly RowChange<T>[]) => void): () => void {
+    return this.#store.onChange(changes => {
+      const own = changes
+        .filter(({ key }) => key.startsWith(this.#prefix))
+        .map(({ key, before, after }) => ({
+          name: key.slice(this.#prefix.length),
+          before: this.#valueOf(before),
+          after: this.#valueOf(after),
+          writer: after?.writer,
+        }))
+      if (own.length > 0) listener(own)
+    })
+  }
+
+  #currentRows(): ReadonlyMap<string, Row<T>> {
+    const entries = this.#store.entries()
+    if (entries === this.#parsedEntries) return this.#rows
+    const rows = entries.flatMap(entry => {
+      const value = entry.key.startsWith(this.#prefix) ? this.#valueOf(entry) : undefined
+      const name = entry.key.slice(this.#prefix.length)
+      return value === undefined ? [] : { name, value, writer: entry.writer }
+    })
+    this.#rows = new Map(rows.sort((a, b) => (a.name < b.name ? -1 : 1)).map(row => [row.name, row]))
+    this.#parsedEntries = entries
+    return this.#rows
+  }
+
+  #valueOf(entry: StateEntry | undefined): T | undefined {
+    if (entry?.value === undefined) return undefined
+    try {
+      return this.#schema.safeParse(JSON.parse(entry.value)).data
+    } catch {
+      return undefined // another node has sent something that is not JSON
+    }
+  }
+}
