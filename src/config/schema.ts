@@ -125,7 +125,7 @@ export const FileSchema = z.strictObject({
       .union([z.literal(false), port], 'takes a port, or false')
       .optional()
       .describe(
-        'The port where agents ask each other for logs, restarts and replicas, over TLS. Needs a ring key (`cluster.encrypt`). ' +
+        'The port where agents ask each other for logs, restarts, drains and replicas, over TLS. Needs a ring key (`cluster.encrypt`). ' +
           'All hosts need the same. Default: the port of gossip plus 1, but none without a configuration file. `false`: none.',
       ),
   }).describe('The HTTP API of this agent.'),

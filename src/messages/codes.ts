@@ -352,7 +352,7 @@ export type Warning =
   /** A request in the background lacks the key, or has failed for long. */
   | {
       readonly code: 'cannot-ask'
-      readonly purpose: 'scale' | 'replace'
+      readonly purpose: 'scale' | 'replace' | 'state'
       readonly node: string
       readonly problem: string
     }

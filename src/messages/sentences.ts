@@ -255,7 +255,9 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'cannot-ask': ({ purpose, node, problem }) =>
     purpose === 'scale'
       ? say`this agent cannot ask ${node}, so the number of replicas can be wrong for the traffic, and a surplus replica can stop too early: ${problem}`
-      : say`this agent cannot ask ${node}, so it may not replace a server that hangs or fails: ${problem}`,
+      : purpose === 'state'
+        ? say`this agent cannot ask ${node}, so it may miss a drain, a number of muster scale or a deploy: ${problem}`
+        : say`this agent cannot ask ${node}, so it may not replace a server that hangs or fails: ${problem}`,
   'disk-full': ({ path }) =>
     say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
   'sink-fails': ({ sink, hosts, problem, forMs }) =>

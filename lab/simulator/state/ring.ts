@@ -3,6 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import { type Clock, type Random, Scope, silentLog, sleep } from '../../../src/base/index.ts'
 import {
+  collectReplies,
   type PeerRequests,
   type SavedState,
   SharedState,
@@ -96,7 +97,8 @@ export class StateRing {
         return () => void listeners.delete(listener)
       },
     }
-    const ask = (name: string, _: string, request: never) => this.#request(node, name, request, clock)
+    const askEach = (names: string[], _: string, request: never) =>
+      collectReplies(names, name => this.#request(node, name, request, clock))
     const setScaleTags = (_: string, tags: Record<string, string>) => {
       node.tags = tags
       this.tagChanges++
@@ -107,7 +109,7 @@ export class StateRing {
         return node.keys
       },
     }
-    const peers = { ask: ask as PeerRequests['ask'], canAsk: () => true }
+    const peers = { askEach: askEach as PeerRequests['askEach'], canAsk: () => true }
     const deps = { clock, random: this.#random, log: silentLog, serf, peers, keyring }
     node.tags = {}
     const file = this.#fileOf(node, clock)

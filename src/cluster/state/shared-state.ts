@@ -27,7 +27,7 @@ import { type EntryChange, ReplicatedMap } from './replicated-map.ts'
 import { Table } from './table.ts'
 
 const SYNC = 'POST /v1/state'
-const ANSWER_MS = 2_000
+const ASKING = { timeoutMs: 2_000, purpose: 'state' } as const
 /** The keyring has no events, so the agent looks for a rotation this often. */
 const KEY_CHECK_MS = 1_000
 
@@ -43,7 +43,7 @@ interface StateDeps {
   readonly random: Random
   readonly log: Log
   readonly serf: Pick<Engine, 'local' | 'members' | 'onChange'>
-  readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
+  readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   /** Undefined without a ring key. */
   readonly keyring: RingKeys | undefined
@@ -107,10 +107,10 @@ export class SharedState {
 
   /** @throws KeyNeededError if this node has other members, and cannot give them what it writes */
   assertCanWrite(): void {
-    const { serf, peers } = this.#deps
+    const { serf, peers, keyring } = this.#deps
     const self = serf.local().name
     const isAlone = serf.members().every(({ name, status }) => name === self || status === 'left')
-    if (!isAlone && !peers.canAsk(SYNC)) throw new KeyNeededError('ring')
+    if (!isAlone && !peers.canAsk(SYNC)) throw new KeyNeededError(keyring ? 'port' : 'ring')
   }
 
   /**
@@ -140,7 +140,9 @@ export class SharedState {
   async #pushPull(node: string): Promise<void> {
     const exchange = async (entries: readonly StateEntry[]) => {
       const body = { digest: this.#map.digest, entries }
-      const answer = await this.#deps.peers.ask(node, SYNC, { body }, { timeoutMs: ANSWER_MS })
+      const { answers, failures } = await this.#deps.peers.askEach([node], SYNC, { body }, ASKING)
+      const answer = answers.get(node)
+      if (answer === undefined) throw failures.get(node) ?? new Error('no answer')
       await this.#merge(answer.entries ?? [])
       return answer.entries
     }
