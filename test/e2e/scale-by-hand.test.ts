@@ -100,7 +100,7 @@ test('muster scale says what is missing if the hosts cannot start the number', {
   await untilSaid(lb, 'web: 2 replicas.', 2)
 
   await expect(tier.ask(lb, 'scale', 'web', '3')).rejects.toThrow(
-    /exit code 1\n[\s\S]*fail on host-3: .*no such library[\s\S]*web has 2 of 3 replicas: .*host-2 \(at its limit\)/,
+    /exit code 1\n[\s\S]*keep failing on host-3: .*no such library[\s\S]*web has 2 of 3 replicas: .*host-2 \(at its limit\)/,
   )
 })
 
