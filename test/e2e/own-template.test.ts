@@ -85,11 +85,10 @@ test('a server without a check is out soon after its host dies, and stays while 
     () => askMany(tier.site),
     answers => answers.join() === 'web-3,web-4',
   )
-  const reasons = new Map((await poolOf(lb)).map(({ name, why }) => [name, why?.code]))
-  expect(reasons.get('web-2')).toBe('failed-silent')
+  // A dead server can be ejected before its member has failed.
   await eventually(
-    async () => (await poolOf(lb)).find(({ name }) => name === 'web-3')?.why?.code,
-    code => code === 'failed-answers',
+    async () => new Map((await poolOf(lb)).map(({ name, why }) => [name, why?.code])),
+    codes => codes.get('web-2') === 'failed-silent' && codes.get('web-3') === 'failed-answers',
   )
   await tier.signal('web-3-web', 'KILL')
   await tier.signal('web-4-web', 'KILL')
