@@ -171,7 +171,7 @@ test.each<[string, Ring, string]>([
   expect(texts.filter(text => text.includes(MISSING))).toEqual([])
 })
 
-const STARTING = { ...SERVICE, node: 'b', name: 'web-2', state: 'starting', stateAgeMs: 40_000 }
+const STARTING = { ...SERVICE, node: 'b', name: 'web.2', state: 'starting', stateAgeMs: 40_000 }
 
 test.each<[string, Ring]>([
   ['a host runs no replica', { a: { serving: 5 }, b: { serving: 0 } }],
