@@ -1,5 +1,5 @@
 #!/bin/sh
-# An example for balancer.failover.hook (docs/second-balancer.md): the holder announces the address by BGP.
+# An example for balancer.failover.hook (docs/second-balancer.md): the active balancer announces the address by BGP.
 # NOT TRIED with a real router, only with a second BIRD. It needs the package bird2, and bird.conf from this folder.
 #
 #   balancer:
@@ -11,7 +11,7 @@ set -eu
 
 # bird.conf has one protocol for each address, such as shared_203_0_113_50.
 protocol=shared_$(echo "$MUSTER_ADDRESS" | tr .: __)
-if [ "$MUSTER_IS_HOLDER" = yes ]; then action=enable; else action=disable; fi
+if [ "$MUSTER_IS_ACTIVE" = yes ]; then action=enable; else action=disable; fi
 
 # The exit status of birdc does not show all errors.
 answer=$(birdc "$action" "$protocol")

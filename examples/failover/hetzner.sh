@@ -1,5 +1,5 @@
 #!/bin/sh
-# An example for balancer.failover.hook (docs/second-balancer.md): assigns a Floating IP of Hetzner Cloud to the holder.
+# An example for balancer.failover.hook (docs/second-balancer.md): assigns a Floating IP of Hetzner Cloud to the active balancer.
 # NOT TRIED at Hetzner, only against a stand-in for its API. It needs the packages curl and jq.
 #
 #   balancer:
@@ -16,8 +16,8 @@ api=${HETZNER_API:-https://api.hetzner.cloud/v1}
 metadata=${HETZNER_METADATA:-http://169.254.169.254/hetzner/v1/metadata}
 header=${HETZNER_HEADER:-/etc/muster/hetzner.header}
 
-# An assignment takes the address from the old server. So only the holder has something to do.
-[ "$MUSTER_IS_HOLDER" = yes ] || exit 0
+# An assignment takes the address from the old server. So only the active balancer has something to do.
+[ "$MUSTER_IS_ACTIVE" = yes ] || exit 0
 
 get() { curl --silent --show-error --fail --max-time 5 "$@"; }
 ask() { get --header "@$header" "$@"; } # from a file, so that `ps` shows no token
@@ -26,7 +26,7 @@ server=$(get "$metadata/instance-id")
 found=$(ask "$api/floating_ips?name=$MUSTER_ADDRESS")
 id=$(printf %s "$found" | jq -e '.floating_ips[0].id') || { echo "no Floating IP has the name $MUSTER_ADDRESS" && exit 1; }
 
-# The holder calls this every 10 s, and most calls end here. Hetzner allows 3600 requests an hour.
+# The active balancer calls this every 10 s, and most calls end here. Hetzner allows 3600 requests an hour.
 [ "$(printf %s "$found" | jq '.floating_ips[0].server')" != "$server" ] || exit 0
 
 # This fails while an earlier assignment still runs. Muster then tries again.

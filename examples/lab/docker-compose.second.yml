@@ -10,7 +10,7 @@ services:
       MUSTER_STOP_TIMEOUT: 120s # at `docker stop`, open connections get half of this
     stop_grace_period: 125s
     cap_add: [NET_ADMIN, NET_RAW, SYS_NICE] # SYS_NICE keeps keepalived on time on a busy host
-    sysctls: # only the holder may answer ARP for the shared address
+    sysctls: # only the active balancer may answer ARP for the shared address
       net.ipv4.conf.all.arp_ignore: 1
       net.ipv4.conf.all.arp_announce: 2
 

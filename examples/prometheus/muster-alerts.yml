@@ -27,13 +27,13 @@ groups:
           summary: Balancer {{ $labels.instance }} gives no metrics.
           description: Nobody knows whether users are affected. Its host or agent is down, or its key is wrong.
 
-      # Balancers that are cut off from each other each see one holder. Only the sum shows both.
-      - alert: MusterAddressHolders
-        expr: sum by (address) (muster_address_held) > 1 or max by (address) (muster_address_holders) != 1
+      # Balancers that are cut off from each other each see one active balancer. Only the sum shows both.
+      - alert: MusterAddressNotOneActive
+        expr: sum by (address) (muster_address_active) > 1 or max by (address) (muster_address_active_balancers) != 1
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: The shared address {{ $labels.address }} has {{ $value }} holders.
+          summary: The shared address {{ $labels.address }} has {{ $value }} active balancers.
           description: Run `muster status` on each balancer, and `arping -c 2 {{ $labels.address }}` on another host.
 
       - alert: MusterCertificateEnds

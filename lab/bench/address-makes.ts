@@ -18,12 +18,12 @@ export interface Make extends AsyncDisposable {
   readonly tier: AddressTier
   /** Starts the next balancer, and waits until it may hold the address. */
   add(): Promise<void>
-  /** Waits until each balancer could take the address. @returns the holder */
+  /** Waits until each balancer could take the address. @returns the active balancer */
   untilSteady(): Promise<number>
   boot(host: number): Promise<void>
   /** Starts what has been killed or stopped, unless the make does that itself. */
   repair(host: number): void
-  /** Moves the address away from its holder, as an operator would. */
+  /** Moves the address away from its active balancer, as an operator would. */
   move(host: number): Promise<void>
 }
 
@@ -51,7 +51,7 @@ export class MusterMake implements Make {
     await until(async () => {
       const { addresses } = await apiRequest(agent.socket, 'GET /v1/addresses')
       const own = addresses[0]?.balancers.find(balancer => balancer.name === name)
-      return own?.role === 'backup' && own.usefulness === 'ready'
+      return own?.role === 'backup' && own.health === 'ready'
     }, `${name} is a backup`)
   }
 
@@ -103,13 +103,13 @@ export class StaticMake implements Make {
   async untilSteady(): Promise<number> {
     const hosts = [...this.#running.keys()]
     for (const host of hosts) await this.#untilReady(host)
-    let holders: number[] = []
+    let allActive: number[] = []
     await until(async () => {
       const answers = await Promise.all(hosts.map(host => this.tier.hasAddress(host)))
-      holders = hosts.filter((_, index) => answers[index])
-      return holders.length === 1
-    }, 'one holder')
-    return holders[0] as number
+      allActive = hosts.filter((_, index) => answers[index])
+      return allActive.length === 1
+    }, 'one active balancer')
+    return allActive[0] as number
   }
 
   async boot(host: number): Promise<void> {

@@ -51,7 +51,7 @@ export async function addressTable(bench: Bench): Promise<void> {
   console.log(row(`start to backup (n=${BALANCERS - 2})`, ours.addMs, theirs.addMs))
   const { loaded, bare } = await tableCost(bench)
   console.log(head('a request with the nft table, µs', 'without'))
-  console.log(row(`through the new holder (n=${MOVE_ROUNDS})`, loaded, bare, 1))
+  console.log(row(`through the new active balancer (n=${MOVE_ROUNDS})`, loaded, bare, 1))
 }
 
 async function measure(bench: Bench, name: 'muster' | 'static', started: Make): Promise<Figures> {
@@ -107,7 +107,7 @@ async function measure(bench: Bench, name: 'muster' | 'static', started: Make): 
   return figures
 }
 
-/** Does something to the holder, and repairs it when the site answers again. @returns the gap, ms */
+/** Does something to the active balancer, and repairs it when the site answers again. @returns the gap, ms */
 async function gapOf(
   make: Make,
   act: (host: number) => Promise<void>,
@@ -126,7 +126,7 @@ async function gapOf(
   return gapMs
 }
 
-/** A WebSocket on the old holder keeps Muster's own table loaded. @returns µs for each request */
+/** A WebSocket on the former active balancer keeps Muster's own table loaded. @returns µs for each request */
 async function tableCost(bench: Bench): Promise<Record<'loaded' | 'bare', number[]>> {
   await using make = await MusterMake.start()
   const { tier } = make
@@ -147,12 +147,12 @@ async function tableCost(bench: Bench): Promise<Record<'loaded' | 'bare', number
     const socket = new WebSocket(tier.site).on('error', () => {})
     await once(socket, 'open')
     await make.move(former)
-    const holder = await make.untilSteady()
+    const active = await make.untilSteady()
     await pause(SETTLE_MS)
     loaded.push(await microsecondsOf(url))
-    if (!(await hasTable(holder))) throw new Error('the new holder has no table')
+    if (!(await hasTable(active))) throw new Error('the new active balancer has no table')
     socket.terminate()
-    await until(async () => !(await hasTable(holder)), 'the table is gone')
+    await until(async () => !(await hasTable(active)), 'the table is gone')
     await pause(SETTLE_MS)
     bare.push(await microsecondsOf(url))
   }

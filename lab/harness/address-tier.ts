@@ -57,7 +57,7 @@ export class AddressTier extends MachineTier {
   readonly addresses: readonly string[]
   readonly ringKey = randomBytes(32).toString('base64')
   readonly balancerKey = randomBytes(32).toString('base64')
-  /** All moves so far, as the kernels have reported them. The first holder counts, too. */
+  /** All moves so far, as the kernels have reported them. The first active balancer counts, too. */
   readonly moves: SeenMove[] = []
   readonly #config: AddressTierConfig
   readonly #monitors = new Map<number, TestProcess>()
@@ -135,7 +135,7 @@ export class AddressTier extends MachineTier {
   }
 
   /** The balancers with power that have the address on their interface. Asks the kernel, and no agent. */
-  async holders(ip = this.address): Promise<Machine[]> {
+  async activeBalancers(ip = this.address): Promise<Machine[]> {
     const running = this.balancers.filter(({ host }) => this.machines.hasPower(host))
     const answers = await Promise.all(running.map(({ host }) => this.hasAddress(host, ip)))
     return running.filter((_, index) => answers[index])
@@ -148,15 +148,15 @@ export class AddressTier extends MachineTier {
   }
 
   /** The balancer to which clients send their packets now, by this process's ARP cache. */
-  async knownHolder(ip = this.address): Promise<string | undefined> {
+  async balancerInArpCache(ip = this.address): Promise<string | undefined> {
     const { stdout } = await promisify(execFile)(programPath('ip'), ['neigh', 'show', ip])
     return this.balancers.find(({ host }) => stdout.includes(this.machines.network.mac(host)))?.name
   }
 
   /** Waits until exactly one balancer has the address. @param former must not be that balancer */
-  async untilHolder(ip = this.address, former?: Machine): Promise<Machine> {
+  async untilActive(ip = this.address, former?: Machine): Promise<Machine> {
     const [name] = await eventually(
-      async () => (await this.holders(ip)).map(holder => holder.name),
+      async () => (await this.activeBalancers(ip)).map(active => active.name),
       names => names.length === 1 && names[0] !== former?.name,
     )
     return this.balancers.find(balancer => balancer.name === name) as Machine
@@ -183,22 +183,18 @@ export class AddressTier extends MachineTier {
       const { addresses } = await apiRequest(agent.socket, 'GET /v1/addresses')
       for (const ip of this.addresses) {
         const {
-          holders = [],
+          active = [],
           movingTo,
           balancers = [],
         } = addresses.find(address => address.ip === ip) ?? {}
-        if (holders.length !== 1 || movingTo !== undefined)
-          return `${asked} sees no single holder of ${ip}`
+        if (active.length !== 1 || movingTo !== undefined)
+          return `${asked} sees no single active balancer of ${ip}`
         for (const { name } of running) {
-          const {
-            role,
-            usefulness,
-            isSilent = true,
-          } = balancers.find(other => other.name === name) ?? {}
+          const { role, health, isSilent = true } = balancers.find(other => other.name === name) ?? {}
           if (isSilent) return `${asked} does not hear ${name}`
-          if (role !== 'holder' && role !== 'backup') return `${asked} sees ${name} as ${role}`
-          if (usefulness !== (name === drained?.name ? 'drained' : 'ready'))
-            return `${asked} sees ${name} as ${usefulness}`
+          if (role !== 'active' && role !== 'backup') return `${asked} sees ${name} as ${role}`
+          if (health !== (name === drained?.name ? 'drained' : 'ready'))
+            return `${asked} sees ${name} as ${health}`
         }
       }
     }
@@ -207,13 +203,13 @@ export class AddressTier extends MachineTier {
     return undefined
   }
 
-  /** Waits until each balancer with power could take each address. @returns the holder of the first one */
+  /** Waits until each balancer with power could take each address. @returns the active balancer of the first one */
   async untilSteady(): Promise<Machine> {
     await eventually(
       () => this.unsteadiness(),
       problem => problem === undefined,
     )
-    return await this.untilHolder()
+    return await this.untilActive()
   }
 
   /** Asks by ARP, as a client, for one second. @returns the names of the balancers that answer, sorted; for a stranger, the hardware address */

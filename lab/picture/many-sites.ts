@@ -42,7 +42,7 @@ export async function manySites(scope: Scope): Promise<Scene> {
   mkdirSync(faults)
   await Promise.all(HOSTS.map(host => startHost(tier, docker, host, faults)))
   const balancers = [tier.addBalancer(), tier.addBalancer()] // last, or the busy start would be in their history
-  const balancer = await tier.untilHolder()
+  const balancer = await tier.untilActive()
   for (const { agent } of balancers)
     await eventually(
       () => apiRequest(agent.socket, 'GET /v1/report'),

@@ -21,7 +21,7 @@ export const TROUBLES = [
 ] as const
 export type Trouble = (typeof TROUBLES)[number]
 
-/** The things that `muster prove address --faults` does to the holder of the address, several times each. */
+/** The things that `muster prove address --faults` does to the active balancer of the address, several times each. */
 export const FAULTS = [
   'power-cut',
   'haproxy',
@@ -31,7 +31,7 @@ export const FAULTS = [
   'keepalived-child',
   'servers',
 ] as const
-/** The things that it does once, in the end. They cause two holders. */
+/** The things that it does once, in the end. They cause two active balancers. */
 export const SPLITS = ['freeze', 'vrrp-cut', 'split'] as const
 export type Fault = (typeof FAULTS)[number]
 export type Split = (typeof SPLITS)[number]

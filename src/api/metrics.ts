@@ -165,14 +165,14 @@ function addressMetrics({ node, sharedAddresses = [] }: HealthReport): string[] 
     sharedAddresses.map((address): Sample => [{ address: address.ip }, value(address)])
   return [
     metric(
-      'address_held',
+      'address_active',
       '1 if this balancer holds the shared address.',
-      byAddress(({ holders }) => Number(holders.includes(node))),
+      byAddress(({ active }) => Number(active.includes(node))),
     ),
     metric(
-      'address_holders',
+      'address_active_balancers',
       'Balancers that hold the shared address, as this one sees it.',
-      byAddress(({ holders }) => holders.length),
+      byAddress(({ active }) => active.length),
     ),
     metric(
       'address_moves_total',

@@ -310,8 +310,8 @@ export const ROUTES = {
     rights: ['socket', 'operator', 'ring'],
     query: z.object({
       address: params.text.describe('The address, as `GET /v1/addresses` writes it.'),
-      to: params.filter.describe('The name of a balancer. Default: the most useful other one.'),
-      yes: params.flag.describe('Goes on even if connections break, or `to` is less useful.'),
+      to: params.filter.describe('The name of a balancer. Default: the healthiest other one.'),
+      yes: params.flag.describe('Goes on even if connections break, or `to` is less healthy.'),
       'dry-run': params.flag.describe('Changes nothing, and only tells where the address would go.'),
       reason,
       user,

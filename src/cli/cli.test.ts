@@ -19,7 +19,7 @@ import { runDrain } from './commands/drain.ts'
 import { exitCodeOf } from './output/exit.ts'
 import { runImport, takeOverHaproxy } from './commands/import.ts'
 import { createLog, formatRecord } from './host/log.ts'
-import { waitForHolders } from './init/start.ts'
+import { waitForActive } from './init/start.ts'
 import { runLogs } from './commands/logs.ts'
 import { runMove } from './commands/move-address.ts'
 import { runApply } from './commands/apply.ts'
@@ -181,14 +181,11 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
 
 test('init names an address that nobody holds, and the cause', async () => {
   const routes = {
-    'GET /v1/addresses': () => ({ addresses: [{ ip: '10.0.0.50', holders: [] }] }),
+    'GET /v1/addresses': () => ({ addresses: [{ ip: '10.0.0.50', active: [] }] }),
     'GET /v1/status': () => ({ findings: [{ code: 'vip-no-rights', sentence: 'it has no rights' }] }),
   }
   await toldBy(routes, async socket =>
-    expect(await waitForHolders(socket, 0)).toEqual([
-      'no balancer holds 10.0.0.50',
-      'it has no rights',
-    ]),
+    expect(await waitForActive(socket, 0)).toEqual(['no balancer holds 10.0.0.50', 'it has no rights']),
   )
 })
 
@@ -402,9 +399,9 @@ test('the agent continues when nobody reads its log any more', async () => {
 /** This agent holds 10.0.0.50 and 10.0.0.51, and lb-2 holds 10.0.0.52. @param refused cannot move */
 function threeAddresses(moved: string[], refused?: string) {
   const balancers = [{ name: 'web-1' }, { name: 'lb-2' }]
-  const addresses = ['web-1', 'web-1', 'lb-2'].map((holder, index) => ({
+  const addresses = ['web-1', 'web-1', 'lb-2'].map((name, index) => ({
     ip: `10.0.0.5${index}`,
-    holders: [holder],
+    active: [name],
     balancers,
   }))
   return {

@@ -3,6 +3,7 @@
  * and frozen. If there are problems, one `ConfigError` lists them all with their places. Each
  * module owns the schema of its settings.
  */
+export { balancer as balancerSchema } from './balancer.ts'
 export type { BalancerSettings } from './complete.ts'
 export type { ConfigWorld } from './drivers/world.ts'
 export { loadLastGood, saveLastGood } from './last-good.ts'

@@ -14,10 +14,10 @@ import {
   settings,
   text,
 } from '../base/schema.ts'
-import { balancer } from '../haproxy/config/schema.ts'
 import { ship } from '../logs/schema.ts'
 import { hostPortOf } from '../supervisor/index.ts'
 import { service } from '../supervisor/schema.ts'
+import { balancer } from './balancer.ts'
 import { cluster } from './cluster.ts'
 import { providers } from './providers.ts'
 

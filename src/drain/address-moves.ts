@@ -13,7 +13,7 @@ import { toSentence } from '../messages/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
 
-/** Each balancer knows all addresses. More than one is asked, because one may be dead, or share none. */
+/** This many balancers are asked. Each knows all addresses, but more than one is needed, because one may be dead, or share none. */
 const BALANCERS_ASKED_MAX = 4
 
 /**
@@ -49,11 +49,11 @@ export async function moveAddress(
   const status = addresses?.status().find(shared => shared.ip === ip)
   if (addresses === undefined || status === undefined)
     throw new NotFoundError(`${node} does not share the address ${ip}; see balancer.address`)
-  if (to === node && status.holders.includes(node)) return { ip, from: node, to }
+  if (to === node && status.active.includes(node)) return { ip, from: node, to }
   const request = { ip, to, isForced: yes }
   const checked = addresses.checkMove(request)
   if ('code' in checked) throw toRefusedError(checked)
-  if (isDryRun) return { ip, from: node, to: checked.to }
+  if (isDryRun) return { ip, from: node, ...checked }
   const moved = await addresses.move(request).catch((failure: unknown) => {
     throw failure instanceof MoveRefusedError ? toRefusedError(failure.refusal) : failure
   })
@@ -61,7 +61,7 @@ export async function moveAddress(
 }
 
 function toRefusedError(refusal: MoveRefusal): RefusedError {
-  const canBeForced = refusal.code === 'move-breaks' || refusal.code === 'move-to-worse'
+  const canBeForced = ['move-breaks', 'move-to-worse', 'move-running'].includes(refusal.code)
   const hint = canBeForced ? '; to move it anyway: --yes' : ''
   return new RefusedError(`${refusal.ip} has not moved: ${toSentence(refusal)}${hint}`, refusal)
 }

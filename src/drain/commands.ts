@@ -92,7 +92,7 @@ function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | un
 
 function handoverOf({ node, addresses, connectionWaitMs }: CommandDeps) {
   const shared = addresses?.status() ?? []
-  const held = shared.filter(({ holders }) => holders.includes(node)).map(({ ip }) => ip)
+  const held = shared.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   return shared.length === 0 ? {} : { held, waitMs: connectionWaitMs?.() }
 }
 

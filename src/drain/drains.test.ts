@@ -457,18 +457,18 @@ test('a service that can still get new clients hears of one open request, so tha
 
 /** One address of lb-1 and lb-2. A test changes the fields. */
 class FakeAddresses {
-  holder = 'lb-1'
+  active = 'lb-1'
   /** The connections that lb-1 still has after a move. */
   connections: number | undefined = 0
   refusal: MoveRefusal | undefined
 
   status(): AddressStatus[] {
     const balancers = ['lb-1', 'lb-2'].map(name => {
-      const isDraining = name === 'lb-1' && this.holder !== name
+      const isDraining = name === 'lb-1' && this.active !== name
       return {
         name,
-        role: name === this.holder ? 'holder' : 'backup',
-        usefulness: 'ready',
+        role: name === this.active ? 'active' : 'backup',
+        health: 'ready',
         isSilent: false,
         isDraining,
         connections: isDraining ? this.connections : 0,
@@ -476,7 +476,7 @@ class FakeAddresses {
         obstacle: undefined,
       } as const
     })
-    return [{ ip: '10.0.0.50', holders: [this.holder], movingTo: undefined, balancers }]
+    return [{ ip: '10.0.0.50', active: [this.active], movingTo: undefined, balancers }]
   }
   checkMove = () => this.refusal ?? { to: 'lb-2' }
 }
@@ -497,7 +497,7 @@ test('the drain of a balancer without servers is done when it has neither an add
   const { addresses, drains } = ring
   const progress = async () => (await drains.list()).drains[0]
   expect(await drains.drain({ server: 'lb-1' })).toMatchObject({ done: false, addresses: { held: 1 } })
-  addresses.holder = 'lb-2'
+  addresses.active = 'lb-2'
   addresses.connections = undefined
   expect(await progress()).toMatchObject({ done: false, addresses: { held: 0 } })
   addresses.connections = 14
@@ -506,7 +506,7 @@ test('the drain of a balancer without servers is done when it has neither an add
   expect(await progress()).toMatchObject({ done: true })
 })
 
-test('the drain of a holder needs --yes if connections would break, and --force if nobody can take over', async () => {
+test('the drain of an active balancer needs --yes if connections would break, and --force if nobody can take over', async () => {
   using ring = await sharingBalancers()
   const { cluster, addresses, drains } = ring
   addresses.refusal = { code: 'move-no-target', ip: '10.0.0.50', to: undefined }

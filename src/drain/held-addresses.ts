@@ -20,7 +20,7 @@ export function addressUseOf(
   const isCounted = draining.every(({ connections }) => connections !== undefined)
   const ages = draining.flatMap(({ oldestMs }) => oldestMs ?? [])
   return {
-    held: addresses.filter(({ holders, movingTo }) => [...holders, movingTo].includes(balancer)).length,
+    held: addresses.filter(({ active, movingTo }) => [...active, movingTo].includes(balancer)).length,
     connections: isCounted
       ? draining.reduce((sum, part) => sum + (part.connections ?? 0), 0)
       : undefined,
@@ -32,9 +32,10 @@ export function addressUseOf(
 export function findMoveRefusal(addresses: AddressesForDrains, node: string): MoveRefusal | undefined {
   const refusals = addresses
     .status()
-    .filter(({ holders }) => holders.includes(node))
+    .filter(({ active }) => active.includes(node))
     .map(({ ip }) => addresses.checkMove({ ip, isForced: false }))
     .filter(checked => 'code' in checked)
+    .filter(({ code }) => code !== 'move-running') // a drain and a stop wait for that move
   return refusals.find(({ code }) => code !== 'move-breaks') ?? refusals[0]
 }
 

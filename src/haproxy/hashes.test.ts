@@ -19,9 +19,8 @@ async function choicesOf({ http }: { http: string }): Promise<string[]> {
 
 test('balancers that share an address hash alike, and a leave moves only the clients of that server', async () => {
   const servers = await startServers()
-  const settings = { pools, address: ['10.0.0.50'] }
-  const first = await siteWith(servers, settings)
-  const second = await siteWith(servers.slice(2), settings)
+  const first = await siteWith(servers, { pools }, true)
+  const second = await siteWith(servers.slice(2), { pools }, true)
   await second.setServers(servers)
   const choices = await choicesOf(first)
   expect(new Set(choices).size).toBeGreaterThan(1)

@@ -191,7 +191,7 @@ export interface ScaleEntry {
   readonly why: Why
 }
 
-/** A shared address has a new holder, more than one, or none. */
+/** A shared address has a new active balancer, more than one, or none. */
 export interface AddressEntry {
   readonly kind: 'address'
   readonly address: string

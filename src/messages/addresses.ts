@@ -1,5 +1,5 @@
 /** The sentences about shared addresses. They follow the rules of `sentences.ts`. */
-import type { Move, Obstacle, Role, Usefulness } from '../vip/index.ts'
+import type { Move, Obstacle, Role, Health } from '../vip/index.ts'
 import type { AddressMessage, Sentences } from './codes.ts'
 import { age, count, ifKnown, quoteLine, say } from './text.ts'
 
@@ -7,7 +7,7 @@ import { age, count, ifKnown, quoteLine, say } from './text.ts'
 interface Balancer {
   readonly name: string
   readonly role: string
-  readonly usefulness: string
+  readonly health: string
   readonly isSilent: boolean
   readonly isDraining: boolean
   readonly connections?: number | undefined
@@ -16,7 +16,7 @@ interface Balancer {
 
 interface Address {
   readonly ip: string
-  readonly holders: readonly string[]
+  readonly active: readonly string[]
   readonly movingTo?: string | undefined
   readonly balancers: readonly Balancer[]
 }
@@ -26,18 +26,18 @@ const FIREWALL = 'IP protocol 112 (VRRP) and TCP port 7947'
 export const ADDRESS_SENTENCES: Sentences<AddressMessage, 'code'> = {
   'vip-moved': ({ ip, from, to, cause }) =>
     say`${ifKnown`${ip} has moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, to, cause })}`}`,
-  'vip-two-holders': ({ ip, holders, agoMs }) =>
+  'vip-two-active': ({ ip, active, agoMs }) =>
     agoMs === 0
-      ? say`${holders} hold ${ip} at the same time, so connections can break. Check the network between the balancers: it must pass ${FIREWALL}. ${arping(ip)} shows each machine that answers`
-      : say`${holders} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. That is over. Usual causes are a frozen balancer, and a cut between them`,
-  'vip-no-holder': ({ ip }) =>
+      ? say`${active} hold ${ip} at the same time, so connections can break. Check the network between the balancers: it must pass ${FIREWALL}. ${arping(ip)} shows each machine that answers`
+      : say`${active} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. That is over. Usual causes are a frozen balancer, and a cut between them`,
+  'vip-none-active': ({ ip }) =>
     say`no balancer holds ${ip}, so visitors cannot reach the site there. Run muster doctor on each balancer. ${arping(ip)} shows whether a machine answers`,
-  'vip-vrrp-blocked': ({ ip, balancer, holder }) =>
-    say`${balancer} gets no VRRP packets for ${ip} from ${holder}. The site works, but if ${holder} fails, ${balancer} takes over only after some seconds. Allow ${FIREWALL} between the balancers`,
+  'vip-vrrp-blocked': ({ ip, balancer, active }) =>
+    say`${balancer} gets no VRRP packets for ${ip} from ${active}. The site works, but if ${active} fails, ${balancer} takes over only after some seconds. Allow ${FIREWALL} between the balancers`,
   'vip-taken': ({ ip, mac }) =>
     say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} has ${ip}, so this balancer does not take it. Its own addresses work. Remove the address there, or write a free one at balancer.address`,
   'vip-removed': ({ ip }) =>
-    say`somebody else has added ${ip} to an interface of this balancer, which was not its holder. Muster has removed it. Take it out of this host's network settings. To move it: muster move-address`,
+    say`somebody else has added ${ip} to an interface of this balancer, which was a backup. Muster has removed it. Take it out of this host's network settings. To move it: muster move-address`,
   'vip-no-interface': ({ ip, interface: name }) =>
     say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work. ${ifKnown`Bring ${name} up with an address of its own, which VRRP needs, or correct balancer.failover.interface` || 'Bring the interface up with an address of its own. Or correct balancer.address, or name the interface in balancer.failover.interface'}`,
   'vip-program-missing': ({ program }) =>
@@ -53,19 +53,21 @@ export const ADDRESS_SENTENCES: Sentences<AddressMessage, 'code'> = {
   'vip-balancer-silent': ({ balancer, detail }) =>
     say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot plan a move, and may both hold an address. Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
 
-  'move-not-holder': ({ ip, holders }) =>
-    say`this balancer does not hold ${ip}${ifKnown`; it is on ${holders}`}`,
+  'move-not-active': ({ ip, active }) =>
+    say`this balancer does not hold ${ip}${ifKnown`; it is on ${active}`}`,
   'move-no-target': ({ ip, to }) =>
     say`${ifKnown`${to} cannot take` || 'no other balancer can take'} ${ip}; muster status shows the balancers that share it`,
-  'move-to-worse': ({ ip, to, usefulness }) =>
-    say`${ip} would go to ${to}, which is less useful for visitors: ${usefulnessText(usefulness)}`,
+  'move-to-worse': ({ ip, to, health }) =>
+    say`${ip} would go to ${to}, which is worse for visitors: ${healthText(health)}`,
   'move-breaks': ({ ip, balancer, obstacle }) =>
     say`the move would break all open connections to ${ip}, such as downloads and WebSockets, because ${obstacleText(balancer, obstacle)}`,
+  'move-running': ({ ip, from, to }) =>
+    say`the move of ${ip} from ${from} to ${to} has not ended, and another move would break the connections that ${from} still has. muster status counts them`,
   'move-not-taken': ({ ip, to }) =>
     say`${to} has not taken ${ip} in time, so the address stays where it was. Run muster doctor on ${to}`,
 }
 
-const USEFULNESS: Readonly<Record<Usefulness, string>> = {
+const HEALTH: Readonly<Record<Health, string>> = {
   ready: 'ready',
   alone: 'it sees no other member of the ring',
   'some-pools-empty': 'some of its pools have no live server',
@@ -76,12 +78,12 @@ const USEFULNESS: Readonly<Record<Usefulness, string>> = {
   down: 'its HAProxy does not run',
 }
 
-const ROLES: Readonly<Record<Exclude<Role, 'holder'> | 'former holder' | 'unknown', string>> = {
-  'former holder': 'gives it up',
+const ROLES: Readonly<Record<Exclude<Role, 'active'> | 'former active' | 'unknown', string>> = {
+  'former active': 'gives it up',
   unknown: 'may be gone',
   taking: 'takes it over',
   backup: 'is a backup',
-  listening: 'waits for VRRP packets of the holder',
+  listening: 'waits for VRRP packets of the active balancer',
   fault: 'cannot hold it',
 }
 
@@ -97,36 +99,36 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
     'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. A container needs both in its sysctls',
   bound:
     'HAProxy is bound to the shared address itself. In the template, write only the port: bind :80',
-  hook: 'balancer.failover.hook moves the address, and such a network does not let Muster pass packets on to the old holder',
+  hook: 'balancer.failover.hook moves the address, and such a network does not let Muster forward packets to the former active balancer',
 }
 
 /** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */
 export function addressSummary(address: Address): string {
-  const { ip, holders, balancers } = address
-  const isHolder = ({ name }: Balancer) => holders.includes(name)
-  const parts = [...balancers.filter(isHolder), ...balancers.filter(other => !isHolder(other))].map(
+  const { ip, active, balancers } = address
+  const isActive = ({ name }: Balancer) => active.includes(name)
+  const parts = [...balancers.filter(isActive), ...balancers.filter(other => !isActive(other))].map(
     balancer => {
-      const role = isHolder(balancer) ? say`holds ${ip}` : textIn(ROLES, addressRole(address, balancer))
+      const role = isActive(balancer) ? say`holds ${ip}` : textIn(ROLES, addressRole(address, balancer))
       return say`${balancer.name} ${role} (${addressBalancerText(address, balancer)})`
     },
   )
-  const start = holders.length === 0 ? say`no balancer holds ${ip}; ` : ''
+  const start = active.length === 0 ? say`no balancer holds ${ip}; ` : ''
   return `${start}${parts.join('; ')}${parts.length === 1 ? '; no other balancer shares it' : ''}`
 }
 
-/** Returns the role to show. A balancer without power has last said that it is the holder. */
-export function addressRole({ holders }: Address, { name, role, isSilent }: Balancer): string {
-  if (holders.includes(name)) return 'holder'
+/** Returns the role to show. A balancer without power has last said that it is the active balancer. */
+export function addressRole({ active }: Address, { name, role, isSilent }: Balancer): string {
+  if (active.includes(name)) return 'active'
   if (isSilent) return 'unknown'
-  return role === 'holder' ? 'former holder' : role
+  return role === 'active' ? 'former active' : role
 }
 
-/** Says how useful a balancer is, and how far its move of an address is. */
+/** Says how healthy a balancer is, and how far its move of an address is. */
 export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent does not answer'
-  const move = balancer.role === 'holder' ? ifKnown`; hands over to ${movingTo}` : ''
+  const move = balancer.role === 'active' ? ifKnown`; hands over to ${movingTo}` : ''
   const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
-  return say`${usefulnessText(balancer.usefulness)}${move}${rest}`
+  return say`${healthText(balancer.health)}${move}${rest}`
 }
 
 /** Says what a drained balancer still has, such as `it still holds a shared address`. */
@@ -148,8 +150,8 @@ function arping(ip: string): string {
   return say`On another host, ${program} ${ip}${program === 'ndisc6 -m' ? ' INTERFACE' : ''}`
 }
 
-function usefulnessText(usefulness: string): string | undefined {
-  return textIn(USEFULNESS, usefulness)
+function healthText(health: string): string | undefined {
+  return textIn(HEALTH, health)
 }
 
 function obstacleText(balancer: string, obstacle: string): string {
@@ -170,10 +172,8 @@ function moveCause({ from, to, cause }: Omit<Move, 'ip'>): string | undefined {
       return ifKnown`an operator has drained ${from}`
     case 'leaving':
       return ifKnown`${from} stops`
-    case 'better':
-      return say`${to} is more useful for visitors`
-    case 'balance':
-      return 'the balancers even out their addresses'
+    case 'unhealthy':
+      return ifKnown`${from} lacks servers, or its HAProxy does not answer`
     default:
       return undefined
   }

@@ -218,8 +218,8 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
     say`the balancer went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
   'settings-differ': ({ balancer, paths, isSharing }) =>
     say`balancer ${balancer} and this one differ in ${paths}${isSharing ? ', so a move of the shared address can change what visitors get' : ''}. To make them alike, edit muster.yaml on one of them, and run there: muster apply`,
-  'failover-hook-fails': ({ ip, isHolder, exitStatus, output }) =>
-    say`balancer.failover.hook fails for ${ip} (${exitStatus === undefined ? 'no end within 30 s, or killed' : say`exit status ${exitStatus}`}${ifKnown`: ${quoteLine(output)}`}). ${isHolder ? 'This balancer holds the address, but visitors may not reach it' : 'This balancer does not hold the address, but visitors may still be sent here'}. The agent keeps trying; repair the command`,
+  'failover-hook-fails': ({ ip, isActive, detail }) =>
+    say`balancer.failover.hook fails for ${ip} (${detail}). ${isActive ? 'This balancer holds the address, but visitors may not reach it' : 'This balancer does not hold the address, but visitors may still be sent here'}. The agent keeps trying; repair the command`,
   'container-labels': ({ container, problems }) => say`container ${container}: ${problems}`,
   'host-not-listed': ({ container, member, route, host }) =>
     say`container ${container} on ${member} gets no requests for ${route}, because labels may not take this name. To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,

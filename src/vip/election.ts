@@ -2,20 +2,21 @@
  * This balancer's part in one address. Pure: facts go in, and what keepalived and the kernel should do comes out.
  *
  * A planned move has four steps. Each is a change in a report, so a lost report or a new agent does no harm.
- * 1. The holder makes an `offer`.
- * 2. The other balancer is `taking`: it begins to pass packets of unknown connections on to the holder.
- * 3. It raises its priority, and keepalived moves the address.
- * 4. The old holder `isDraining` until its last connection ends. So long, its packets are passed on.
+ * 1. The active balancer makes an `offer` (`handover.ts`).
+ * 2. The successor is `taking`: it begins to forward packets of unknown connections to the active balancer.
+ * 3. The successor raises its priority, and keepalived moves the address.
+ * 4. The former active balancer `isDraining` until its last connection ends. So long, it gets those packets.
  *
- * After several moves, the former holders form a chain: each passes packets on to the one with the next lower `term`.
+ * Packets are forwarded to one balancer only. So a move to a third balancer waits for the end of step 4.
  */
 import * as z from 'zod'
-import { type Claim, Holders } from './holders.ts'
-import { type Offer, offerOf } from './offers.ts'
+import { ActiveBalancers, type Claim } from './active-balancers.ts'
+import { Handover } from './handover.ts'
+import { HEALTH } from './health.ts'
 import {
+  ACTIVE,
   backupPriority,
   FAULT,
-  HOLDING,
   LISTENING,
   priorityAbove,
   yieldingPriority,
@@ -23,70 +24,42 @@ import {
 import {
   type AddressReport,
   bestFirst,
-  compareUsefulness,
-  FORGET_AFTER_MS,
   isCandidate,
-  OTHERS_MAX,
+  type Offer,
+  offer as offerSchema,
   type Other,
   type Standing,
 } from './report.ts'
-import { MOVE_CAUSES, type Move, type MoveCause, type Role, USEFULNESS } from './status.ts'
-
-export type VrrpState = 'MASTER' | 'BACKUP' | 'FAULT'
-
-/** The facts about one address. Times are those of the clock. */
-export interface View {
-  readonly self: Standing
-  readonly others: readonly Other[]
-  /** This agent has just started, and may not have heard of all balancers. */
-  readonly isStarting: boolean
-  /** The balancer stops in a moment, with or without a good successor. */
-  readonly isUrgent: boolean
-  /** The balancers whose stick tables are still on their way to this one. */
-  readonly learningFrom: readonly string[]
-  readonly isRemoved: boolean
-  readonly intervalMs: number
-  /** Undefined while keepalived does not run this address's instance. `isArmed`: the instance has the address. */
-  readonly vrrp:
-    | { readonly state: VrrpState | undefined; readonly sinceMs: number; readonly isArmed: boolean }
-    | undefined
-  /** The address is on an interface besides `lo`. */
-  readonly hasAddress: boolean
-  /** The interface has a cable, and this host's own address. */
-  readonly hasSource: boolean
-  /** No machine answers for the address, or nobody can tell. */
-  readonly isFree: boolean
-  /** The last attempt to pass packets on to a balancer. */
-  readonly forwarding: { readonly to: string; readonly works: boolean } | undefined
-  /** The last count of connections to the address. `recent` includes those that have just ended. */
-  readonly counted:
-    | { readonly open: number; readonly recent: number; readonly atMs: number }
-    | undefined
-}
-
-export interface Wanted {
-  readonly priority: number
-  /** keepalived may put the address on the interface. */
-  readonly isArmed: boolean
-  /** The addresses of the balancers in VRRP. */
-  readonly peers: readonly string[]
-  /** The balancer that gets the packets of unknown connections. */
-  readonly forwardTo: Other | undefined
-  readonly needsCount: boolean
-  readonly move: Move | undefined
-}
+import {
+  MOVE_CAUSES,
+  type MoveRefusal,
+  type MoveRequest,
+  type MoveTarget,
+  type Role,
+} from './status.ts'
+import { targetOf } from './successor.ts'
+import type { View, Wanted } from './view.ts'
+import { VrrpPeers } from './vrrp-peers.ts'
 
 /** The part of the state that the next agent on this host needs. */
 export const memory = z.object({
-  /** The address is known to be the balancers' own. Only then Muster adds or removes it. */
+  /** True if the address is known to be the balancers' own. Only then Muster adds or removes it. */
   isVerified: z.boolean(),
   isListening: z.boolean(),
-  term: z.int().min(0),
   isDraining: z.boolean(),
-  /** Set on the holder. `usefulness` is the one with which it took over. */
-  hold: z.object({ cause: z.enum(MOVE_CAUSES), usefulness: z.enum(USEFULNESS) }).optional(),
-  /** The former holder, until it says that it has given up. */
-  rival: z.object({ node: z.string(), priority: z.int(), isPlanned: z.boolean() }).optional(),
+  lastActive: z.string().optional(),
+  /** The offer that this balancer takes. keepalived can complete the move while no agent runs. */
+  taking: z.object({ from: z.string(), offer: offerSchema }).optional(),
+  /** This field is set while this balancer is active. */
+  active: z
+    .object({
+      cause: z.enum(MOVE_CAUSES),
+      /** The health with which an operator has chosen this balancer. The choice holds until the health changes. */
+      chosenAs: z.enum(HEALTH).optional(),
+      /** The balancer that was active before, until it says that it has neither the address nor connections. */
+      former: z.object({ node: z.string(), priority: z.int(), isPlanned: z.boolean() }).optional(),
+    })
+    .optional(),
 })
 export type Memory = z.output<typeof memory>
 
@@ -98,239 +71,262 @@ interface Taking {
   readonly seenAtMs: number
 }
 
-const NEW: Memory = { isVerified: false, isListening: true, term: 0, isDraining: false }
-/** The time for the steps 2 and 3, besides VRRP's own. */
-const OFFER_MS = 5_000
-/** A move waits this long for the holder's stick tables. An offer that ends could break all connections. */
+const NEW: Memory = { isVerified: false, isListening: true, isDraining: false }
+/** A move waits this long for the stick tables. It must not wait until the offer ends, because a stop would then break all connections. */
 const LEARNING_MS_MAX = 3_000
-/** A balancer that has not taken an offer gets no automatic one for this time. */
-const OFFER_PAUSE_MS = 10_000
-/** The holder's report can say that it has given up before the new holder has seen the address. */
+/** An offer can leave the report before the successor has seen the address on its interface. */
 const TAKING_LINGER_MS = 1_000
-/** The old holder can lose the address before the new holder's report says that it has it. */
-const NEW_HOLDER_MS_MAX = 3_000
+/** A balancer can lose the address this long before its successor's report says that it is active. */
+const SUCCESSOR_REPORT_MS_MAX = 3_000
 /** The time for a successor to raise its priority, besides VRRP's own. */
-const SUCCESSOR_MS = 1_000
-/** Packets that are on their way to the old holder can still open connections. */
+const SUCCESSOR_PRIORITY_MS = 1_000
+/** Packets that are on their way to the former active balancer can still open connections for this time. */
 const DRAIN_MS_MIN = 1_000
-/** Some routers keep the old holder in their ARP cache, and bring it new connections. */
+/** A former active balancer counts its connections this long. Some routers keep it in their ARP cache, and bring it new ones. */
 const COUNT_MS = 60_000
 /** Listeners take a vacant address one after the other, because they may not hear each other. */
 const TURN_MS = 1_500
+/** Two balancers were in conflict if both were active for this time. */
 const OVERLAP_MS_MIN = 1_000
+/** A backup whose own cable is cut takes over, too. Within this time, its health shows the cut. */
+const CUT_NOTICED_MS = 10_000
 
 export class Election {
   readonly ip: string
-  readonly holders: Holders
+  readonly active: ActiveBalancers
   readonly memory: Memory
-  #heldSinceMs: number
-  /** When this balancer began to wait for its turn to take a vacant address. */
+  readonly #handover = new Handover()
+  readonly #peers = new VrrpPeers()
+  #activeSinceMs: number
+  /** The time at which this balancer began to wait for its turn to take a vacant address. */
   #waitsSinceMs: number
-  /** When this balancer gave up the address. */
+  /** The time at which this balancer lost the address. `isExplained`: it has looked for a conflict since. */
   #loss: { readonly atMs: number; isExplained: boolean } | undefined
-  /** Visitors have come since this balancer took over. */
-  #isVisited = false
-  #offer: (Offer & { readonly untilMs: number }) | undefined
-  /** Maps the balancers that have not taken an offer to the end of their pause. */
-  readonly #pausedUntilMs = new Map<string, number>()
   #taking: Taking | undefined
-  /** Maps the sources of the balancers to the time at which one of them was last heard. */
-  #peers = new Map<string, number>()
-  #priority = FAULT
-  #role: Role = 'fault'
   #isDeaf = false
+  /** The input and the output of the last pass. */
+  #last: { readonly view: View; readonly wanted: Wanted } | undefined
 
   constructor(ip: string, saved: Memory | undefined, nowMs: number) {
     this.ip = ip
-    this.holders = new Holders(ip, nowMs)
-    this.memory = { ...(saved ?? NEW) }
-    this.#heldSinceMs = nowMs
+    this.memory = structuredClone(saved ?? NEW)
+    this.active = new ActiveBalancers(ip, saved?.lastActive, nowMs)
+    this.#activeSinceMs = nowMs
     this.#waitsSinceMs = nowMs
     if (this.memory.isDraining) this.#loss = { atMs: nowMs, isExplained: true }
+    this.#taking = saved?.taking && { ...saved.taking, sinceMs: nowMs, seenAtMs: nowMs }
   }
 
-  get isHolder(): boolean {
-    return this.memory.hold !== undefined
+  get isActive(): boolean {
+    return this.memory.active !== undefined
   }
 
   get offer(): Offer | undefined {
-    return this.#offer
+    return this.#handover.offer
   }
 
-  /** True while this former holder has connections, and a holder may pass their packets on. */
+  /** True while a balancer that stops has the address, or is about to get it, and can hope for a successor. */
+  isHandingOver(nowMs: number): boolean {
+    // On a busy host, reports come late. So a balancer counts while the ring says that it lives.
+    const hasSuccessor = this.#last?.view.others.some(
+      other => isCandidate({ ...other, isFresh: other.isPresent }) && other.health !== 'leaving',
+    )
+    const isMoving = this.offer !== undefined || this.#taking !== undefined
+    return this.#handover.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
+  }
+
+  /** True while this former active balancer has connections, and an active one may forward their packets. */
   isFinishing(nowMs: number): boolean {
-    return this.memory.isDraining && this.holders.vacantMs(nowMs) < NEW_HOLDER_MS_MAX
+    return this.memory.isDraining && this.active.vacantMs(nowMs) < SUCCESSOR_REPORT_MS_MAX
   }
 
-  /** Begins a planned move. It ends with a new holder, or without one when `offer` is undefined again. */
-  makeOffer(offer: Offer, intervalMs: number, nowMs: number): void {
-    this.#offer = { ...offer, untilMs: nowMs + OFFER_MS + 4 * intervalMs }
+  checkMove(request: MoveRequest): MoveTarget | MoveRefusal {
+    const { ip, offer } = this
+    if (this.#last === undefined || !this.isActive)
+      return { code: 'move-not-active', ip, active: this.active.names }
+    const { view } = this.#last
+    if (offer === undefined) return targetOf(request, { ...view, former: this.#drainingFormer(view) })
+    // An open offer cannot be turned to another balancer.
+    const { to } = offer
+    return (request.to ?? to) === to ? { to } : { code: 'move-running', ip, from: view.self.node, to }
   }
 
-  /** Returns the balancers that may get an automatic offer. */
-  withoutPaused(others: readonly Other[], nowMs: number): Other[] {
-    for (const [node, untilMs] of this.#pausedUntilMs)
-      if (untilMs <= nowMs) this.#pausedUntilMs.delete(node)
-    return others.filter(({ node }) => !this.#pausedUntilMs.has(node))
+  /** Begins an operator's move. The move has taken place, or failed, when `offer` is undefined again. */
+  beginMove(request: MoveRequest, nowMs: number): MoveTarget | MoveRefusal {
+    const target = this.checkMove(request)
+    if ('code' in target || this.offer !== undefined || this.#last === undefined) return target
+    const { view } = this.#last
+    const { to, waitsFor } = target
+    if (waitsFor !== undefined)
+      return { code: 'move-running', ip: this.ip, from: waitsFor, to: view.self.node }
+    this.#handover.makeOffer({ to, cause: 'operator', isForced: request.isForced }, view, nowMs)
+    return target
   }
 
   decide(view: View, nowMs: number): Wanted {
     const { memory } = this
-    const isHeldElsewhere = view.others.some(({ isFresh, role }) => isFresh && role === 'holder')
-    memory.isVerified ||= !view.hasAddress && (isHeldElsewhere || view.isFree)
-    this.#learnPeers(view.others, nowMs)
+    memory.isVerified ||= isOurs(view)
+    this.#peers.learn(view.others, nowMs)
+    this.#handover.followStop(view, nowMs)
     this.#followAddress(view, nowMs)
-    const move = this.holders.look(this.#claims(view, nowMs), view.others, nowMs)
-    if (this.isHolder) this.#hold(view, nowMs)
-    else this.#standBy(view, nowMs)
-    this.#priority = this.#priorityOf(view, nowMs)
-    this.#role = this.#roleOf(view)
-    const isLossRecent = nowMs - (this.#loss?.atMs ?? -Infinity) < COUNT_MS
-    return {
-      priority: this.#priority,
+    const move = this.active.look(this.#claims(view, nowMs), view.others, nowMs)
+    memory.lastActive = this.active.last
+    if (memory.active === undefined) this.#standBy(view, nowMs)
+    else this.#stayActive(memory.active, view, nowMs)
+    memory.taking = this.#taking && { from: this.#taking.from, offer: this.#taking.offer }
+    const wanted = {
+      priority: this.#priorityOf(view, nowMs),
       isArmed: !memory.isListening,
       peers: this.#peersOf(view),
       forwardTo: this.#forwardTargetOf(view),
-      needsCount: this.isHolder ? this.#isUnproven() : memory.isDraining || isLossRecent,
+      needsCount: memory.isDraining || nowMs - (this.#loss?.atMs ?? -Infinity) < COUNT_MS,
       move,
     }
+    this.#last = { view, wanted }
+    return wanted
   }
 
-  report(nowMs: number): Omit<AddressReport, 'source' | 'isRemoved' | 'connections' | 'oldestMs'> {
-    const { term, isDraining, hold } = this.memory
-    const offer = this.#offer
+  report(nowMs: number): AddressReport {
+    const { isDraining, active } = this.memory
+    const { view, wanted } = this.#last ?? {}
+    const connections = isDraining ? this.#countAfterLoss(view, 0) : 0
+    const oldestSinceMs = connections ? view?.oldestSinceMs : undefined
     return {
       ip: this.ip,
-      peers: [...this.#peers]
-        .sort(([a], [b]) => (a < b ? -1 : 1))
-        .map(([source, atMs]) => ({ source, silentMs: Math.max(0, Math.ceil(nowMs - atMs)) })),
-      role: this.#role,
-      term,
-      priority: this.#priority,
+      source: view?.source,
+      peers: this.#peers.report(nowMs),
+      role: this.#role(),
+      priority: wanted?.priority ?? FAULT,
+      isRemoved: view?.isRemoved ?? false,
       isDeaf: this.#isDeaf,
       isDraining,
-      held: hold && { forMs: Math.round(nowMs - this.#heldSinceMs), cause: hold.cause },
-      offer: offer && { to: offer.to, cause: offer.cause, isForced: offer.isForced },
-      conflict: this.holders.conflict(nowMs),
+      connections,
+      oldestMs: oldestSinceMs === undefined ? undefined : Math.round(nowMs - oldestSinceMs),
+      active: active && { forMs: Math.round(nowMs - this.#activeSinceMs), cause: active.cause },
+      offer: this.offer,
+      forwardsTo: wanted?.forwardTo?.node,
+      conflict: this.active.conflict(nowMs),
     }
   }
 
   /** Notices that keepalived has added or removed the address. */
   #followAddress(view: View, nowMs: number): void {
     const { memory } = this
-    const holds = memory.isVerified && view.hasAddress && view.vrrp !== undefined
-    if (holds === this.isHolder) return
-    if (holds) return this.#beginToHold(view, nowMs)
-    memory.hold = undefined
-    memory.rival = undefined
+    const isActive = memory.isVerified && view.hasAddress && view.vrrp !== undefined
+    if (isActive === this.isActive) return
+    if (isActive) return this.#becomeActive(view, nowMs)
+    memory.active = undefined
     memory.isDraining = canDrain(view.self)
-    this.#loss = { atMs: nowMs, isExplained: this.#offer !== undefined }
-    this.#offer = undefined
+    this.#loss = { atMs: nowMs, isExplained: this.offer !== undefined }
+    this.#handover.end()
   }
 
-  #beginToHold({ self, others }: View, nowMs: number): void {
-    const { memory } = this
+  #becomeActive({ self, others }: View, nowMs: number): void {
     const taking = this.#taking
-    const [former] = others
-      .filter(({ node, role }) => role === 'holder' && (taking === undefined || node === taking.from))
-      .sort((a, b) => b.term - a.term)
-    const unplanned: MoveCause = this.holders.hasSeenOne ? 'failover' : 'start'
-    memory.hold = { cause: taking?.offer.cause ?? unplanned, usefulness: self.usefulness }
-    memory.rival = former && { node: former.node, priority: former.priority, isPlanned: !!taking }
-    memory.term = Math.max(memory.term, ...others.map(({ term }) => term)) + 1
-    memory.isDraining = false
-    this.#heldSinceMs = nowMs
-    this.#isVisited = false
+    const former = others.find(({ node }) => node === (taking?.from ?? this.active.last))
+    const cause = taking?.offer.cause ?? (this.active.last === undefined ? 'start' : 'failover')
+    this.memory.active = {
+      cause,
+      chosenAs: cause === 'operator' ? self.health : undefined,
+      former: former && { node: former.node, priority: former.priority, isPlanned: !!taking },
+    }
+    this.memory.isDraining = false
+    this.#activeSinceMs = nowMs
     this.#isDeaf = false
     this.#loss = undefined
     this.#taking = undefined
   }
 
-  #claims({ self, others, vrrp }: View, nowMs: number): Claim[] {
-    const { hold, term } = this.memory
-    // A backup hears a holder. So that holder works, even if its agent is gone.
+  #claims({ self, others, gossipClaims, vrrp }: View, nowMs: number): Claim[] {
+    const claimOf = ({ node, active, heardAtMs, offer }: Other) =>
+      active === undefined
+        ? []
+        : { node, sinceMs: heardAtMs - active.forMs, cause: active.cause, heardAtMs, offer }
+    const fresh = others.filter(({ isFresh }) => isFresh).flatMap(claimOf)
+    if (this.memory.active !== undefined) {
+      const own = { cause: this.memory.active.cause, sinceMs: this.#activeSinceMs, offer: this.offer }
+      // Any member can forge gossip. So such a claim is never the youngest, and can only show a conflict.
+      const gossiped = gossipClaims.map(claim => ({ ...own, ...claim, sinceMs: own.sinceMs - 1 }))
+      return [...fresh, { ...own, node: self.node, heardAtMs: nowMs }, ...gossiped]
+    }
+    if (fresh.length > 0) return fresh
+    // A backup hears VRRP. So the last active balancer still works, even if its agent is gone.
     const isHeard = vrrp?.state === 'BACKUP'
-    const lastTerm = Math.max(term, ...others.map(other => other.term))
-    const isCredible = (other: Other) =>
-      other.isFresh || (other.term === lastTerm && (other.isPresent || isHeard))
-    const claims: Claim[] = others.flatMap(other =>
-      other.held !== undefined && isCredible(other) ? { ...other, ...other.held } : [],
-    )
-    const own = hold && {
-      node: self.node,
-      term,
-      cause: hold.cause,
-      heardAtMs: nowMs,
-      offer: this.#offer,
-    }
-    return own === undefined ? claims : [...claims, own]
+    return others
+      .filter(({ node, isPresent }) => node === this.active.last && (isPresent || isHeard))
+      .flatMap(claimOf)
   }
 
-  #hold(view: View, nowMs: number): void {
-    const { memory } = this
-    const { self, others, counted } = view
-    const rival = others.find(({ node }) => node === memory.rival?.node)
-    if (rival?.role !== 'holder') memory.rival = undefined
-    this.#isVisited ||= counted !== undefined && counted.atMs > this.#heldSinceMs && counted.recent > 0
-    // After two holders, the one with the higher term may have given up.
-    for (const { role, term } of others)
-      if (role !== 'holder' && term >= memory.term) memory.term = term + 1
-    // VRRP would have ended this, so its packets are lost. The ring does what VRRP would do.
-    const winsAgainstThis = ({ node, priority }: Other) =>
-      this.holders.names.includes(node) &&
-      (priority > this.#priority || (priority === this.#priority && node < self.node))
-    if (this.holders.names.length > 1 && others.some(winsAgainstThis)) memory.isListening = true
-    if (this.#offer !== undefined && nowMs >= this.#offer.untilMs) {
-      this.#pausedUntilMs.set(this.#offer.to, nowMs + OFFER_PAUSE_MS)
-      this.#offer = undefined
-    }
-    const offer = this.#offer === undefined ? this.#ownOffer(view, nowMs) : undefined
-    if (offer !== undefined) this.makeOffer(offer, view.intervalMs, nowMs)
-  }
-
-  #ownOffer(view: View, nowMs: number): Offer | undefined {
-    const { hold } = this.memory
-    const self = view.isRemoved ? ({ ...view.self, usefulness: 'leaving' } as const) : view.self
-    // An operator may choose a less useful balancer. That holds until the balancer gets worse.
-    const isChosen =
-      hold?.cause === 'operator' && compareUsefulness(self.usefulness, hold.usefulness) <= 0
-    if (self.usefulness !== 'leaving' && (isChosen || view.isStarting)) return undefined
-    return offerOf(self, this.withoutPaused(view.others, nowMs), view.isUrgent || view.isRemoved)
+  #stayActive(active: NonNullable<Memory['active']>, view: View, nowMs: number): void {
+    const { self, others } = view
+    const former = others.find(({ node }) => node === active.former?.node)
+    if (former?.role !== 'active' && former?.isDraining !== true) active.former = undefined
+    if (self.health !== active.chosenAs) active.chosenAs = undefined
+    // VRRP would have ended a conflict, so its packets are lost. The agents do what VRRP would do.
+    const own = this.#last?.wanted.priority ?? ACTIVE
+    const wins = ({ node, priority, isFresh }: Other) =>
+      isFresh &&
+      this.active.names.includes(node) &&
+      (priority > own || (priority === own && node < self.node))
+    if (this.active.names.length > 1 && others.some(wins)) this.memory.isListening = true
+    this.#handover.decide(view, this.#drainingFormer(view), active.chosenAs !== undefined, nowMs)
   }
 
   #standBy(view: View, nowMs: number): void {
-    const { memory } = this
-    const { self, others, vrrp } = view
-    const holder = others.find(({ isFresh, role }) => isFresh && role === 'holder')
-    const sinceMs = this.#taking?.sinceMs ?? nowMs
-    if (holder?.offer?.to === self.node && memory.isVerified && !view.isRemoved)
-      this.#taking = { from: holder.node, offer: holder.offer, sinceMs, seenAtMs: nowMs }
-    if (nowMs - (this.#taking?.seenAtMs ?? nowMs) > TAKING_LINGER_MS) this.#taking = undefined
-    this.#followDrain(view, holder, nowMs)
-    // Without packets, keepalived would have become the master by now.
-    const hasSettled = vrrp !== undefined && nowMs - vrrp.sinceMs >= 4 * view.intervalMs + 300
-    const hearsHolder = hasSettled && vrrp.state === 'BACKUP' && !vrrp.isArmed
-    if (view.isStarting || !memory.isVerified) this.#waitsSinceMs = nowMs
-    const turn = others.filter(({ isFresh, node }) => isFresh && node < self.node).length
-    const isAboutToTake = others.some(({ isFresh, role }) => isFresh && role === 'backup')
-    const waitedMs = Math.min(this.holders.vacantMs(nowMs), nowMs - this.#waitsSinceMs)
-    const isVacant = waitedMs > TURN_MS * (turn + (isAboutToTake ? 1 : 0))
-    if (memory.isVerified && (hearsHolder || isVacant || this.#mayTake(view)))
-      memory.isListening = false
-    const isUnheard = hasSettled && vrrp.state === 'MASTER' && nowMs - vrrp.sinceMs >= 2_000
-    this.#isDeaf = memory.isListening && holder !== undefined && isUnheard
+    const active = view.others.find(({ isFresh, role }) => isFresh && role === 'active')
+    this.#followOffer(view, nowMs)
+    this.#followDrain(view, active)
+    this.#lookForOverlap(view, active, nowMs)
+    this.#listen(view, active, nowMs)
   }
 
-  #followDrain({ self, counted }: View, holder: Other | undefined, nowMs: number): void {
+  #followOffer({ self, others, isLeaving }: View, nowMs: number): void {
+    const { node: from, offer } =
+      others.find(other => other.isFresh && other.offer?.to === self.node) ?? {}
+    if (from !== undefined && offer !== undefined && this.memory.isVerified && !isLeaving)
+      this.#taking = { from, offer, sinceMs: this.#taking?.sinceMs ?? nowMs, seenAtMs: nowMs }
+    if (nowMs - (this.#taking?.seenAtMs ?? nowMs) > TAKING_LINGER_MS) this.#taking = undefined
+  }
+
+  #followDrain(view: View, active: Other | undefined): void {
+    const open = canDrain(view.self) ? this.#countAfterLoss(view, DRAIN_MS_MIN) : 0
+    // When another balancer gets the forwarded packets, the connections here are broken.
+    const getsPackets = (active?.forwardsTo ?? view.self.node) === view.self.node
+    if (open !== undefined) this.memory.isDraining = open > 0 && getsPackets
+  }
+
+  /** Returns the number of connections, if they were counted at least `afterMs` after the loss of the address. */
+  #countAfterLoss(view: View | undefined, afterMs: number): number | undefined {
+    const fromMs = (this.#loss?.atMs ?? Infinity) + afterMs
+    return view?.counted !== undefined && view.counted.atMs >= fromMs ? view.counted.open : undefined
+  }
+
+  /** After a freeze or a cut, a balancer learns only from a later report that another one was active, too. */
+  #lookForOverlap({ self }: View, other: Other | undefined, nowMs: number): void {
     const loss = this.#loss
-    if (loss === undefined) return
-    const isCounted = counted !== undefined && counted.atMs >= loss.atMs + DRAIN_MS_MIN
-    if (isCounted || !canDrain(self)) this.memory.isDraining = canDrain(self) && counted?.open !== 0
-    if (loss.isExplained || holder?.held === undefined || holder.heardAtMs < loss.atMs) return
+    if (loss?.isExplained !== false || other?.active === undefined || other.heardAtMs < loss.atMs)
+      return
     loss.isExplained = true
-    // A frozen host learns only afterwards that another one has held the address, too.
-    const overlapMs = loss.atMs - Math.max(this.#heldSinceMs, holder.heardAtMs - holder.held.forMs)
-    if (overlapMs >= OVERLAP_MS_MIN) this.holders.noteConflict([self.node, holder.node], nowMs)
+    const overlapMs = loss.atMs - Math.max(this.#activeSinceMs, other.heardAtMs - other.active.forMs)
+    if (overlapMs >= OVERLAP_MS_MIN) this.active.noteConflict([self.node, other.node], nowMs)
+  }
+
+  /** A listener becomes a backup when it hears VRRP, when the address is vacant, or in a planned move. */
+  #listen(view: View, active: Other | undefined, nowMs: number): void {
+    const { memory } = this
+    const { self, others, vrrp } = view
+    // Without packets, keepalived would have become the master by now.
+    const hasSettled = vrrp !== undefined && nowMs - vrrp.sinceMs >= 4 * view.failover.interval + 300
+    const hearsActive = hasSettled && vrrp.state === 'BACKUP' && !vrrp.isArmed
+    if (view.isStarting || !memory.isVerified) this.#waitsSinceMs = nowMs
+    const turn = others.filter(({ isFresh, node }) => isFresh && node < self.node).length
+    const hasBackup = others.some(({ isFresh, role }) => isFresh && role === 'backup')
+    const waitedMs = Math.min(this.active.vacantMs(nowMs), nowMs - this.#waitsSinceMs)
+    const isVacant = waitedMs > TURN_MS * (turn + (hasBackup ? 1 : 0))
+    if (memory.isVerified && (hearsActive || isVacant || this.#mayTake(view)))
+      memory.isListening = false
+    const isUnheard = hasSettled && vrrp.state === 'MASTER' && nowMs - vrrp.sinceMs >= 2_000
+    this.#isDeaf = memory.isListening && active !== undefined && isUnheard
   }
 
   /** True when step 2 is done. */
@@ -342,75 +338,78 @@ export class Election {
     return forwarding.works || taking.offer.isForced
   }
 
-  /** True while this balancer may have taken over only because its own cable is cut. */
-  #isUnproven(): boolean {
-    return this.memory.rival?.isPlanned === false && !this.#isVisited
-  }
-
   #priorityOf(view: View, nowMs: number): number {
-    const { self, others, vrrp } = view
-    const { isVerified, isListening, rival } = this.memory
-    if (!isVerified || !view.hasSource || self.usefulness === 'down') return FAULT
-    if (isListening || vrrp?.isArmed !== true) return LISTENING
-    const holders = others.filter(({ isFresh, role }) => isFresh && role === 'holder')
-    if (!this.isHolder) {
-      if (this.#mayTake(view))
-        return priorityAbove(Math.max(0, ...holders.map(other => other.priority)))
-      // HAProxy can be back before the successor has raised its priority. This balancer would ignore its packets.
-      const lostMs = nowMs - (this.#loss?.atMs ?? -Infinity)
-      if (lostMs < SUCCESSOR_MS + 4 * view.intervalMs) return LISTENING + 1
-      const belowHolders = holders.map(({ priority }) => Math.max(LISTENING, priority - 1))
-      return Math.min(backupPriority(self, positionOf(view)), ...belowHolders)
-    }
-    const isOutOfReach = !view.isStarting && !others.some(({ isFresh }) => isFresh)
-    if (isOutOfReach && ['alone', 'unresponsive'].includes(self.usefulness))
-      return yieldingPriority(self.usefulness)
-    if (rival === undefined) return HOLDING
-    // When a silent holder returns, the address stays with the balancer that has the visitors.
-    return this.#isUnproven() ? HOLDING - 1 : priorityAbove(rival.priority)
+    const { isVerified, isListening } = this.memory
+    if (!isVerified || !view.hasSource || view.self.health === 'down') return FAULT
+    if (isListening || view.vrrp?.isArmed !== true) return LISTENING
+    return this.isActive ? this.#activePriority(view, nowMs) : this.#backupPriority(view, nowMs)
   }
 
-  #roleOf({ vrrp }: View): Role {
-    if (this.isHolder) return 'holder'
-    if (vrrp === undefined || vrrp.state === 'FAULT' || this.#priority === FAULT) return 'fault'
+  #activePriority({ self, others, isStarting }: View, nowMs: number): number {
+    const isOutOfReach = !isStarting && !others.some(({ isFresh }) => isFresh)
+    if (isOutOfReach && (self.health === 'alone' || self.health === 'unresponsive'))
+      return yieldingPriority(self.health)
+    const former = this.memory.active?.former
+    const isRival = others.some(({ node, role }) => node === former?.node && role === 'active')
+    if (former === undefined || !isRival) return ACTIVE
+    // A silent rival may have kept all visitors. It wins if it returns while this balancer may be the one that is cut off.
+    const mayBeCutOff = nowMs - this.#activeSinceMs < CUT_NOTICED_MS || self.livePools === 0
+    return !former.isPlanned && mayBeCutOff ? ACTIVE - 1 : priorityAbove(former.priority)
+  }
+
+  #backupPriority(view: View, nowMs: number): number {
+    const { self, others, failover } = view
+    const active = others.filter(({ isFresh, role }) => isFresh && role === 'active')
+    const priorities = active.map(({ priority }) => priority)
+    if (this.#mayTake(view)) return priorityAbove(Math.max(0, ...priorities))
+    // HAProxy can be back before the successor has raised its priority. This balancer would ignore its packets.
+    const lostMs = nowMs - (this.#loss?.atMs ?? -Infinity)
+    if (lostMs < SUCCESSOR_PRIORITY_MS + 4 * failover.interval) return LISTENING + 1
+    const position = others.filter(other => isCandidate(other) && bestFirst(other, self) < 0).length
+    const belowActive = priorities.map(priority => Math.max(LISTENING, priority - 1))
+    return Math.min(backupPriority(self, position), ...belowActive)
+  }
+
+  #role(): Role {
+    if (this.isActive) return 'active'
+    const { view, wanted } = this.#last ?? {}
+    if (view?.vrrp === undefined || view.vrrp.state === 'FAULT' || wanted?.priority === FAULT)
+      return 'fault'
     if (this.#taking !== undefined) return 'taking'
     return this.memory.isListening ? 'listening' : 'backup'
   }
 
-  /** A listener must hear the holder itself, not another listener. */
+  /** A listener must hear the active balancer itself, not another listener. */
   #peersOf({ others }: View): string[] {
-    const holders = others.filter(({ node }) => this.holders.names.includes(node))
-    const isChoosy = this.memory.isListening && holders.length > 0
-    return (isChoosy ? holders.flatMap(({ source }) => source ?? []) : [...this.#peers.keys()]).sort()
-  }
-
-  /** After a boot, only the others can tell of a balancer whose agent is gone. */
-  #learnPeers(others: readonly Other[], nowMs: number): void {
-    const heard = others.flatMap(({ source, peers, heardAtMs }) => [
-      ...(source === undefined ? [] : [[source, heardAtMs] as const]),
-      ...peers.map(peer => [peer.source, heardAtMs - peer.silentMs] as const),
-    ])
-    const oldestFirst = [...this.#peers, ...heard].sort(([, a], [, b]) => a - b)
-    const recent = [...new Map(oldestFirst)].filter(([, atMs]) => nowMs - atMs < FORGET_AFTER_MS)
-    this.#peers = new Map(recent.sort(([, a], [, b]) => b - a).slice(0, OTHERS_MAX + 1))
+    const active = others.filter(({ node }) => this.active.names.includes(node))
+    if (!this.memory.isListening || active.length === 0) return this.#peers.sources()
+    return active.flatMap(({ source }) => source ?? []).sort()
   }
 
   #forwardTargetOf({ others }: View): Other | undefined {
-    const { term, rival } = this.memory
     const reachable = others.filter(({ isPresent, source }) => isPresent && source !== undefined)
-    if (this.#taking !== undefined) return reachable.find(({ node }) => node === this.#taking?.from)
-    // Packets for a dead holder must get a reset. So a former holder must be known to live.
-    const isAliveRival = (other: Other) =>
-      other.node === rival?.node && (rival.isPlanned || other.heardAtMs > this.#heldSinceMs)
-    return reachable
-      .filter(other => other.term < term && (other.isDraining || isAliveRival(other)))
-      .sort((a, b) => b.term - a.term)[0]
+    if (!this.isActive) return reachable.find(({ node }) => node === this.#taking?.from)
+    const former = this.memory.active?.former
+    // Packets for a dead balancer must get a reset. So after a failover, the former one must be known to live.
+    const isAliveFormer = ({ node, heardAtMs }: Other) =>
+      node === former?.node && (former.isPlanned || heardAtMs > this.#activeSinceMs)
+    return reachable.find(isAliveFormer) ?? reachable.find(({ isDraining }) => isDraining)
+  }
+
+  /** Returns the balancer whose connections a move to a third one would break. */
+  #drainingFormer(view: View): string | undefined {
+    const node = this.#forwardTargetOf(view)?.node
+    const { forwarding } = view
+    return forwarding?.to === node && forwarding?.works === false ? undefined : node
   }
 }
 
-/** Returns the number of balancers that should take over before this one. */
-function positionOf({ self, others }: View): number {
-  return others.filter(other => isCandidate(other) && bestFirst(other, self) < 0).length
+/** True if a balancer has the address, or no machine does. With a hook, no ARP probe can tell. */
+function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: View): boolean {
+  if (hasAddress) return false
+  const isActiveElsewhere = others.some(({ isFresh, role }) => isFresh && role === 'active')
+  // An early probe would be outdated by the time that this balancer may take the address.
+  return isActiveElsewhere || failover.hook !== null || (isUnanswered && !isStarting)
 }
 
 /** Without the address on `lo`, the connections end with the move. Without `ss`, nobody can count them. */

@@ -1,19 +1,18 @@
 /** The texts for keepalived and nft. Pure. */
 import { isIpv6, type Place } from './place.ts'
 import { FAULT } from './priority.ts'
-import { OTHERS_MAX } from './report.ts'
 
-/** The longest chain of former holders. */
-const HOPS_MAX = OTHERS_MAX + 1
+/** A forwarded packet gets this TTL. It lets a stray packet go between two balancers only a few times. */
+const FORWARDED_TTL = 4
 
 /** One address in keepalived. */
 export interface Instance extends Place {
   readonly ip: string
   readonly routerId: number
   readonly peers: readonly string[]
-  /** The peers are on this link. So a packet that has passed a router is forged (RFC 5798, 5.1.1.3). */
+  /** True if the peers are on this link. So a packet that has passed a router is forged (RFC 5798, 5.1.1.3). */
   readonly isOnLink: boolean
-  /** False: the instance takes part in VRRP, but never adds the address. */
+  /** If this is false, the instance takes part in VRRP, but never adds the address. */
   readonly isArmed: boolean
 }
 
@@ -21,7 +20,7 @@ export interface KeepalivedSettings {
   readonly directory: string
   readonly user: string
   readonly intervalMs: number
-  /** A command that fails while HAProxy does not run. Undefined: only the agent sees that. */
+  /** A command that fails while HAProxy does not run. Without it, only the agent sees that. */
   readonly haproxyCheck: string | undefined
   readonly instances: readonly Instance[]
 }
@@ -37,14 +36,15 @@ export function priorityText(priority: number): string {
 }
 
 /**
+ * Returns keepalived's configuration.
  * - `script_user` is first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
  * - Without `router_id`, keepalived looks up the host's name, and waits for a silent name server. VRRP does not use it.
  * - The script is for the time without an agent. It fails twice only if HAProxy is not started again.
  * - No real-time scheduling. At a reload, keepalived 2.2.7 lowers its limit for that, and cannot raise it again
  *   without CAP_SYS_RESOURCE. The kernel then kills it.
- * - Without `vrrp_lower_prio_no_advert`, each packet that the holder refuses delays its next advertisement. A new
+ * - Without `vrrp_lower_prio_no_advert`, each packet that the master refuses delays its next advertisement. A new
  *   balancer that is not its peer yet would silence it.
- * - The refresh repairs ARP caches that have learned a frozen or former holder.
+ * - The refresh repairs ARP caches that have learned a frozen or former master.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
   return `# Written by Muster from balancer.address. Changes made here are lost.
@@ -138,12 +138,12 @@ export function noTableText(ip: string): string {
 }
 
 /**
- * Returns nft's commands that pass packets of unknown connections on to the former holder. GitHub's GLB calls
- * this a second chance. The former holder answers the client directly.
+ * Returns nft's commands that forward packets of unknown connections to the former active balancer. GitHub's GLB calls
+ * this a second chance. That balancer answers the client directly.
  * - A packet is unknown if it finds no socket, or only the listening one. `socket transparent` finds half-open connections.
  * - A connection with a SYN cookie, or with NAT, has no socket. So the set `opened` has those that began here.
  * - `dup` and `drop` send a packet on without routing, so the host need not be a router.
- * - While an address moves back, two balancers pass packets on to each other. `dup` lowers the TTL, but never checks it.
+ * - While an address moves back, two balancers forward packets to each other. `dup` lowers the TTL, but never checks it.
  * - Both balancers get the news that a packet was too large, because either may have sent it.
  */
 export function tableText(ip: string, via: Place): string {
@@ -157,7 +157,7 @@ export function tableText(ip: string, via: Place): string {
   }
   chain former {
     ${ttl} lt 2 return
-    ${ttl} gt ${HOPS_MAX} ${ttl} set ${HOPS_MAX}
+    ${ttl} gt ${FORWARDED_TTL} ${ttl} set ${FORWARDED_TTL}
     dup to ${via.source} device "${via.interface}"
   }
   chain unknown {

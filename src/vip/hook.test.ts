@@ -15,7 +15,7 @@ const until = (check: () => void) => vi.waitFor(check, { timeout: 30_000, interv
 function startHook(rest = '') {
   const directory = mkdtempSync(join(tmpdir(), 'muster-hook-'))
   writeFileSync(join(directory, 'calls'), '')
-  const command = `cd ${directory}; echo "$MUSTER_ADDRESS $MUSTER_NODE $MUSTER_IS_HOLDER $MUSTER_HOLDER" >>calls; ${rest}`
+  const command = `cd ${directory}; echo "$MUSTER_ADDRESS $MUSTER_NODE $MUSTER_IS_ACTIVE $MUSTER_ACTIVE" >>calls; ${rest}`
   const clock = new VirtualClock()
   let status: AddressStatus[] = []
   let onMove: (move: Move) => void = () => undefined
@@ -50,13 +50,13 @@ function startHook(rest = '') {
     untilCalls: (...wanted: string[]) => until(() => expect(calls()).toEqual(wanted)),
     untilSuccesses: (count: number) => until(() => expect(successes).toBe(count)),
     moveTo: (to: string | undefined) => {
-      status = [{ ip: IP, holders: to === undefined ? [] : [to], movingTo: undefined, balancers: [] }]
+      status = [{ ip: IP, active: to === undefined ? [] : [to], movingTo: undefined, balancers: [] }]
       if (to !== undefined) onMove({ ip: IP, from: undefined, to, cause: 'failover' })
     },
   }
 }
 
-test('the hook runs one call at a time, and skips the holders that are outdated by then', async () => {
+test('the hook runs one call at a time, and skips the active balancers that are outdated by then', async () => {
   const { moveTo, touch, untilCalls } = startHook('until [ -e go ]; do sleep 0.02; done')
   moveTo('lb-2')
   await untilCalls('no lb-2')
@@ -67,7 +67,7 @@ test('the hook runs one call at a time, and skips the holders that are outdated 
 })
 
 test('a call that claims the address is ended when another balancer gets it', async () => {
-  const { hook, moveTo, untilCalls } = startHook('[ $MUSTER_IS_HOLDER = no ] || sleep 600')
+  const { hook, moveTo, untilCalls } = startHook('[ $MUSTER_IS_ACTIVE = no ] || sleep 600')
   moveTo('lb-1')
   await untilCalls('yes lb-1')
   moveTo('lb-2')
@@ -78,7 +78,7 @@ test('a call that claims the address is ended when another balancer gets it', as
 test('a hook that fails is reported, and is repeated until it succeeds', async () => {
   const { hook, clock, moveTo, touch } = startHook('[ -e go ] || { echo wait; echo locked; exit 3; }')
   moveTo('lb-2')
-  const failure = { ip: IP, isHolder: false, exitStatus: 3, output: 'locked' }
+  const failure = { ip: IP, isActive: false, detail: expect.stringMatching(/3.*locked/) }
   await until(() => expect(hook.failures()).toMatchObject([failure]))
   touch('go')
   clock.advance(1_000)
@@ -89,10 +89,10 @@ test('a hook that hangs is killed after 30 s', async () => {
   const { hook, clock, moveTo } = startHook('sleep 600')
   moveTo('lb-1')
   clock.advance(30_000)
-  await until(() => expect(hook.failures()).toMatchObject([{ exitStatus: undefined }]))
+  await until(() => expect(hook.failures()).toMatchObject([{ code: 'failover-hook-fails' }]))
 })
 
-test('the holder repeats its call, so that a late call of another balancer does not last', async () => {
+test('the active balancer repeats its call, so that a late call of another balancer does not last', async () => {
   const { clock, moveTo, untilCalls, untilSuccesses } = startHook()
   moveTo('lb-1')
   await untilSuccesses(1)
@@ -109,7 +109,7 @@ test('the hook learns that this balancer has lost the address, also if no other 
   await untilCalls('yes lb-1', 'no ')
 })
 
-test('an agent that stops as the holder tells the hook, and one that hands over does not', async () => {
+test('an agent that stops as the active balancer tells the hook, and one that hands over does not', async () => {
   const [stopping, handingOver] = [startHook(), startHook()]
   for (const { moveTo, untilSuccesses } of [stopping, handingOver]) {
     moveTo('lb-1')

@@ -1,5 +1,5 @@
 /** Runs the command `failover.hook`, which tells a provider or a router where an address is. */
-import { type Clock, type Log, messageOf, runScript, type Timer } from '../base/index.ts'
+import { backoffMs, type Clock, type Log, runHook, type Timer } from '../base/index.ts'
 import type { AddressStatus, SharedAddresses } from './status.ts'
 
 interface HookDeps {
@@ -15,19 +15,17 @@ interface HookDeps {
 export interface HookFailure {
   readonly code: 'failover-hook-fails'
   readonly ip: string
-  readonly isHolder: boolean
-  /** Undefined if the command was killed, or has not started. */
-  readonly exitStatus: number | undefined
-  /** The last line of its output. */
-  readonly output: string
+  readonly isActive: boolean
+  /** The way in which the command has ended, with the last line of its output. */
+  readonly detail: string
 }
 
 /** The news for the hook about one address, and how far it is told. */
 interface News {
   readonly command: string
-  /** Empty if this balancer has given the address up, and no other one has it. */
-  readonly holder: string
-  /** The time of the next call. Undefined: none is needed. */
+  /** The active balancer. The name is empty if this balancer has given the address up, and no other one has it. */
+  readonly active: string
+  /** The time of the next call. It is undefined if none is needed. */
   dueMs: number | undefined
   /** True if the last call has succeeded. */
   isTold: boolean
@@ -40,19 +38,16 @@ interface Call {
   kill(): void
 }
 
-const RUN_MS_MAX = 30_000
-/** The pause after the first failure. It doubles with each further one. */
-const RETRY_MS = 1_000
-const RETRY_MS_MAX = 30_000
+const RETRY = { minMs: 1_000, maxMs: 30_000 }
 /**
- * The holder repeats its call. The call of an earlier holder may reach the provider last, or another balancer
- * may have held the address during a cut that this one has never noticed (keepalived#100).
+ * The active balancer repeats its call. The call of a former one may reach the provider last, or another balancer
+ * may have been active during a cut that this one has never noticed (keepalived#100).
  */
 const REPEAT_MS = 10_000
-/** Only a new holder is reported at once. A lost address and a changed setting are found in this time. */
+/** Only a new active balancer is reported at once. A lost address and a changed setting are found in this time. */
 const LOOK_MS = 500
 
-/** Runs one call at a time for each address, and only with the newest holder. */
+/** Runs one call at a time for each address, and only with the newest active balancer. */
 export class FailoverHook {
   readonly #deps: HookDeps
   readonly #news = new Map<string, News>()
@@ -108,9 +103,7 @@ export class FailoverHook {
       const news = this.#news.get(ip)
       if (news === undefined || this.#calls.has(ip)) continue
       // A balancer that is cut off must not take the address from the others again and again.
-      const isAlone = status?.balancers.some(
-        ({ name, usefulness }) => name === node && usefulness === 'alone',
-      )
+      const isAlone = status?.balancers.some(({ name, health }) => name === node && health === 'alone')
       const isDue = news.dueMs !== undefined && news.dueMs <= clock.nowMs()
       if (isDue && !(isAlone && news.isTold)) this.#call(ip, news)
       else if (status === undefined && news.isTold) this.#news.delete(ip)
@@ -129,66 +122,51 @@ export class FailoverHook {
       this.#failures.delete(ip)
       return
     }
-    const holders = status?.holders ?? []
-    const lastKnown = before?.holder === node ? '' : before?.holder
-    const holder = holders.includes(node) ? node : (holders[0] ?? lastKnown)
-    if (holder === undefined || (before?.holder === holder && before.command === command)) return
-    this.#news.set(ip, { command, holder, dueMs: clock.nowMs(), isTold: false, failures: 0 })
+    const names = status?.active ?? []
+    const lastKnown = before?.active === node ? '' : before?.active
+    const active = names.includes(node) ? node : (names[0] ?? lastKnown)
+    if (active === undefined || (before?.active === active && before.command === command)) return
+    this.#news.set(ip, { command, active, dueMs: clock.nowMs(), isTold: false, failures: 0 })
     // A call that says the opposite is harmful now, and would hold up the right one.
     const call = this.#calls.get(ip)
-    if (call !== undefined && (call.news.holder === node) !== (holder === node)) call.kill()
+    if (call !== undefined && (call.news.active === node) !== (active === node)) call.kill()
   }
 
   #call(ip: string, news: News): Call {
     const { clock, node } = this.#deps
-    const isHolder = news.holder === node
+    const isActive = news.active === node
     const env = {
       MUSTER_ADDRESS: ip,
-      MUSTER_HOLDER: news.holder.replaceAll(/\p{C}/gu, '?'),
+      MUSTER_ACTIVE: news.active,
       MUSTER_NODE: node,
-      MUSTER_IS_HOLDER: isHolder ? 'yes' : 'no',
+      MUSTER_IS_ACTIVE: isActive ? 'yes' : 'no',
     }
-    const script = runScript({ script: news.command, env, input: new Uint8Array() })
-    const kill = () => script.kill('SIGKILL')
-    const timer = clock.after(RUN_MS_MAX, kill)
-    const ended = script.ended
-      .then(
-        ({ exitStatus, output }) => ({ exitStatus, output: lastLine(output) }),
-        (failure: unknown) => ({ exitStatus: undefined, output: messageOf(failure) }),
-      )
-      .then(result => {
-        timer.cancel()
-        this.#calls.delete(ip)
-        if (this.#news.get(ip) === news) this.#record(news, { ip, isHolder, ...result })
-        this.#look()
-      })
-    const call = { news, ended, kill }
+    const abort = new AbortController()
+    const ended = runHook({ command: news.command, env, signal: abort.signal }, clock).then(problem => {
+      this.#calls.delete(ip)
+      if (this.#news.get(ip) === news) this.#record(ip, news, problem)
+      this.#look()
+    })
+    const call = { news, ended, kill: () => abort.abort() }
     this.#calls.set(ip, call)
     return call
   }
 
-  #record(news: News, result: Omit<HookFailure, 'code'>): void {
-    const { clock, log } = this.#deps
-    const { ip, isHolder, exitStatus, output } = result
-    if (exitStatus === 0) {
-      if (!news.isTold) log.info({ ip, holder: news.holder }, 'failover.hook has run')
+  #record(ip: string, news: News, detail: string | undefined): void {
+    const { clock, log, node } = this.#deps
+    const isActive = news.active === node
+    if (detail === undefined) {
+      if (!news.isTold) log.info({ ip, active: news.active }, 'failover.hook has run')
       news.isTold = true
       news.failures = 0
-      news.dueMs = isHolder ? clock.nowMs() + REPEAT_MS : undefined
+      news.dueMs = isActive ? clock.nowMs() + REPEAT_MS : undefined
       this.#failures.delete(ip)
       return
     }
     if (news.failures === 0)
-      log.error(
-        { ip, exitStatus, output },
-        'failover.hook has failed; visitors may not reach the holder',
-      )
+      log.error({ ip, detail }, 'failover.hook has failed; visitors may not reach the active balancer')
     news.isTold = false
-    news.dueMs = clock.nowMs() + Math.min(RETRY_MS * 2 ** news.failures++, RETRY_MS_MAX)
-    this.#failures.set(ip, { code: 'failover-hook-fails', ...result })
+    news.dueMs = clock.nowMs() + backoffMs(RETRY, news.failures++)
+    this.#failures.set(ip, { code: 'failover-hook-fails', ip, isActive, detail })
   }
-}
-
-function lastLine(output: Uint8Array): string {
-  return new TextDecoder().decode(output).trim().split('\n').at(-1) ?? ''
 }

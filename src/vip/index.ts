@@ -1,10 +1,15 @@
 /**
- * vip: lets several balancers share an IP address. keepalived moves the address when its holder falls silent. All
- * other moves are planned, and break no connection: the new holder passes packets of old connections on to the old one.
+ * vip: lets several balancers share an IP address. One of them is active. keepalived moves the address when that one
+ * falls silent. All other moves are planned, one at a time, and break no connection: the successor forwards the
+ * packets of old connections to the former active balancer. `election.ts` has the rules.
  */
-export { FailoverHook, type HookFailure } from './hook.ts'
-export type { AddressSettings } from './schema.ts'
 export { releaseLeftovers, Sharing } from './drivers/shared-addresses.ts'
+export type { Election } from './election.ts'
+export type { Health, HealthFacts } from './health.ts'
+export { FailoverHook, type HookFailure } from './hook.ts'
+export { GOSSIP_CLAIM_EVERY_MS, LocalBalancer, withoutDurations } from './local-balancer.ts'
+export type { Report } from './report.ts'
+export type { AddressSettings } from './schema.ts'
 export {
   type AddressProblem,
   type AddressStatus,
@@ -14,6 +19,5 @@ export {
   type Obstacle,
   type Role,
   type SharedAddresses,
-  type Usefulness,
 } from './status.ts'
-export type { Health } from './usefulness.ts'
+export type { AddressFacts, Wanted } from './view.ts'

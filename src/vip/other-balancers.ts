@@ -1,78 +1,66 @@
-/** Keeps the reports of the other balancers. Each is asked again as soon as it has answered. */
-import { type Clock, messageOf, sleep } from '../base/index.ts'
-import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report, report } from './report.ts'
-import type { AddressProblem } from './status.ts'
+/** Keeps what the other balancers have said: their reports, and their claims by gossip. Pure. */
+import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report } from './report.ts'
+import type { View } from './view.ts'
 
-export interface BalancerRing {
-  /** Maps the other members that call themselves balancers to their state. Any member can do that. */
-  balancers(): ReadonlyMap<string, 'alive' | 'failed' | 'left'>
-  /**
-   * Asks with the balancer key. The answer comes when the report's version is not `since`, or after `REPORT_WAIT_MS`.
-   * @throws if there is no answer within about a second
-   */
-  ask(node: string, since: number | undefined, signal: AbortSignal): Promise<unknown>
-}
+/** Maps the other members that call themselves balancers to their state. Any member can call itself so. */
+export type BalancerMembers = ReadonlyMap<string, 'alive' | 'failed' | 'left'>
 
-export const REPORT_WAIT_MS = 250
+/** A balancer is reported to operators when it has not answered for this time. */
+export const SILENT_AFTER_MS = 10_000
 const FRESH_MS = 1_000
-const RETRY_MS = 250
-/** A member without the balancer key must not keep this agent busy. */
-const STRANGER_RETRY_MS = 1_000
-const STRANGERS_AT_ONCE = 8
-const SILENT_AFTER_MS = 10_000
 /** An agent that has just started believes the reports of its predecessor this long. */
 const ADOPTED_MS = 10_000
-
-interface Failure {
-  readonly sinceMs: number
-  readonly atMs: number
-  readonly detail: string
-}
+/** A claim by gossip counts this long, because gossip can lose or delay its repetitions. */
+const GOSSIP_CLAIM_MS = 4_000
 
 export class OtherBalancers {
-  readonly #ring: BalancerRing
-  readonly #clock: Clock
-  readonly #onReport: () => void
   readonly #startedAtMs: number
   readonly #known = new Map<string, { readonly report: Report; readonly heardAtMs: number }>()
-  readonly #failures = new Map<string, Failure>()
-  readonly #asked = new Set<string>()
-  #states: ReturnType<BalancerRing['balancers']> = new Map()
-  #abort = new AbortController()
+  readonly #gossipClaims = new Map<string, { readonly ips: readonly string[]; readonly atMs: number }>()
+  #members: BalancerMembers = new Map()
 
   /** @param saved the reports that the previous agent on this host had */
-  constructor(ring: BalancerRing, saved: readonly Report[], clock: Clock, onReport: () => void) {
-    this.#ring = ring
-    this.#clock = clock
-    this.#onReport = onReport
-    this.#startedAtMs = clock.nowMs()
-    for (const report of saved)
-      this.#known.set(report.node, { report, heardAtMs: this.#startedAtMs - FRESH_MS })
+  constructor(saved: readonly Report[], nowMs: number) {
+    this.#startedAtMs = nowMs
+    for (const report of saved) this.#known.set(report.node, { report, heardAtMs: nowMs - FRESH_MS })
   }
 
-  /** Looks at the ring again, and begins to ask new balancers. */
-  refresh(): void {
-    const nowMs = this.#clock.nowMs()
-    const states = (this.#states = this.#ring.balancers())
-    for (const node of this.#failures.keys()) if (!states.has(node)) this.#failures.delete(node)
+  get members(): BalancerMembers {
+    return this.#members
+  }
+
+  /** Takes the ring's present members, and forgets what is too old. */
+  follow(members: BalancerMembers, nowMs: number): void {
+    this.#members = members
     for (const [node, { heardAtMs }] of this.#known)
-      if (nowMs - heardAtMs > FORGET_AFTER_MS && states.get(node) !== 'alive') this.#known.delete(node)
-    const failedAtMs = (node: string) => this.#failures.get(node)?.atMs ?? -Infinity
-    const due = [...states.keys()].filter(node => !this.#asked.has(node))
-    for (const node of due.sort((a, b) => Number(failedAtMs(a) > failedAtMs(b)) - 0.5)) {
-      const isKnown = this.#known.has(node)
-      const hasRoom = isKnown || this.#asked.size < this.#known.size + STRANGERS_AT_ONCE
-      const isAlive = states.get(node) === 'alive'
-      const retryMs = isKnown && isAlive ? RETRY_MS : STRANGER_RETRY_MS
-      if (hasRoom && (isKnown || isAlive) && nowMs - failedAtMs(node) >= retryMs)
-        void this.#follow(node)
-    }
+      if (nowMs - heardAtMs > FORGET_AFTER_MS && members.get(node) !== 'alive') this.#known.delete(node)
+    for (const [node, { atMs }] of this.#gossipClaims)
+      if (nowMs - atMs > GOSSIP_CLAIM_MS) this.#gossipClaims.delete(node)
   }
 
-  /** Ends all questions until the next `refresh`. */
-  pause(): void {
-    this.#abort.abort()
-    this.#abort = new AbortController()
+  /** @returns true if the report is new @throws if there are too many balancers */
+  takeReport(report: Report, nowMs: number): boolean {
+    if (!this.#known.has(report.node) && this.#known.size >= OTHERS_MAX) {
+      const [oldest] = [...this.#known].sort(([, a], [, b]) => a.heardAtMs - b.heardAtMs)
+      if (oldest === undefined || nowMs - oldest[1].heardAtMs < SILENT_AFTER_MS)
+        throw new Error(`at most ${OTHERS_MAX + 1} balancers can share addresses`)
+      this.#known.delete(oldest[0])
+    }
+    const isNew = this.#known.get(report.node)?.report.version !== report.version
+    this.#known.set(report.node, { report, heardAtMs: nowMs })
+    this.#gossipClaims.delete(report.node)
+    return isNew
+  }
+
+  /** Takes the word of a silent balancer that it is active for these addresses. A balancer that answers needs no gossip. */
+  takeGossipClaim(node: string, ips: readonly string[], nowMs: number): void {
+    if (this.silent(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })
+  }
+
+  gossipClaimsFor(ip: string): View['gossipClaims'] {
+    return [...this.#gossipClaims].flatMap(([node, { ips, atMs }]) =>
+      ips.includes(ip) ? { node, heardAtMs: atMs } : [],
+    )
   }
 
   reports(): Report[] {
@@ -80,85 +68,47 @@ export class OtherBalancers {
   }
 
   freshReports(nowMs: number): Report[] {
-    const fresh = [...this.#known.values()].filter(({ heardAtMs }) => nowMs - heardAtMs < FRESH_MS)
-    return fresh.map(({ report }) => report)
+    return this.reports().filter(({ node }) => this.#isFresh(node, nowMs))
   }
 
   /** Returns the balancers that have the address in their reports. */
   of(ip: string, nowMs: number): Other[] {
     const isAdopting = nowMs - this.#startedAtMs < ADOPTED_MS
-    return [...this.#known.values()].flatMap(({ report: { addresses, ...standing }, heardAtMs }) => {
-      const address = addresses.find(shared => shared.ip === ip)
-      const isFresh = nowMs - heardAtMs < FRESH_MS
-      const state = this.#states.get(standing.node) ?? (isAdopting ? 'alive' : 'left')
+    return [...this.#known.values()].flatMap(({ report, heardAtMs }) => {
+      const { node, health, livePools, obstacle } = report
+      const address = report.addresses.find(shared => shared.ip === ip)
+      if (address === undefined) return []
+      const isFresh = this.#isFresh(node, nowMs)
+      const state = this.#members.get(node) ?? (isAdopting ? 'alive' : 'left')
       const isPresent = isFresh || state === 'alive'
-      return address === undefined ? [] : { ...standing, ...address, heardAtMs, isFresh, isPresent }
+      return { node, health, livePools, obstacle, heardAtMs, isFresh, isPresent, ...address }
     })
+  }
+
+  /** Returns the balancers that are alive in the ring, but have not answered in the last second. */
+  silent(nowMs: number): string[] {
+    return this.#alive().filter(node => !this.#isFresh(node, nowMs))
   }
 
   /** True unless the balancer has left the ring. */
   isMember(node: string): boolean {
-    return (this.#states.get(node) ?? 'left') !== 'left'
-  }
-
-  /** True if the ring knows no other balancer. */
-  get isEmpty(): boolean {
-    return this.#states.size === 0
+    return (this.#members.get(node) ?? 'left') !== 'left'
   }
 
   /** True if each alive balancer has answered this agent. */
   haveAllAnswered(): boolean {
-    const hasAnswered = (node: string) =>
-      (this.#known.get(node)?.heardAtMs ?? -Infinity) > this.#startedAtMs
-    return [...this.#states].every(([node, state]) => state !== 'alive' || hasAnswered(node))
+    return this.#alive().every(node => this.#heardAtMs(node) > this.#startedAtMs)
   }
 
-  problems(nowMs: number): AddressProblem[] {
-    return [...this.#failures]
-      .filter(
-        ([node, { sinceMs }]) =>
-          this.#states.get(node) === 'alive' && nowMs - sinceMs > SILENT_AFTER_MS,
-      )
-      .slice(0, OTHERS_MAX)
-      .map(([balancer, { detail }]) => ({ code: 'vip-balancer-silent', balancer, detail }))
+  #alive(): string[] {
+    return [...this.#members].flatMap(([node, state]) => (state === 'alive' ? node : []))
   }
 
-  async #follow(node: string): Promise<void> {
-    const { signal } = this.#abort
-    this.#asked.add(node)
-    try {
-      for (let since: number | undefined; ; ) {
-        const answer = report.safeParse(await this.#ring.ask(node, since, signal))
-        signal.throwIfAborted()
-        if (!answer.success)
-          throw new Error('its answer is not understood; it may have another version')
-        // A member could pass the connection on to a real balancer.
-        if (answer.data.node !== node) throw new Error('another balancer has answered')
-        this.#take(answer.data)
-        since = answer.data.version
-        await sleep(this.#clock, 5, signal) // a limit for a balancer that always answers at once
-      }
-    } catch (failure) {
-      const atMs = this.#clock.nowMs()
-      const isAlive = this.#states.get(node) === 'alive'
-      const sinceMs = (isAlive ? this.#failures.get(node)?.sinceMs : undefined) ?? atMs
-      if (!signal.aborted) this.#failures.set(node, { sinceMs, atMs, detail: messageOf(failure) })
-    } finally {
-      this.#asked.delete(node)
-    }
+  #isFresh(node: string, nowMs: number): boolean {
+    return nowMs - this.#heardAtMs(node) < FRESH_MS
   }
 
-  #take(report: Report): void {
-    const nowMs = this.#clock.nowMs()
-    if (!this.#known.has(report.node) && this.#known.size >= OTHERS_MAX) {
-      const [oldest] = [...this.#known].sort(([, a], [, b]) => a.heardAtMs - b.heardAtMs)
-      if (oldest === undefined || nowMs - oldest[1].heardAtMs < SILENT_AFTER_MS)
-        throw new Error(`at most ${OTHERS_MAX + 1} balancers can share addresses`)
-      this.#known.delete(oldest[0])
-    }
-    const isNews = this.#known.get(report.node)?.report.version !== report.version
-    this.#known.set(report.node, { report, heardAtMs: nowMs })
-    this.#failures.delete(report.node)
-    if (isNews) this.#onReport()
+  #heardAtMs(node: string): number {
+    return this.#known.get(node)?.heardAtMs ?? -Infinity
   }
 }

@@ -20,9 +20,9 @@ export function isIpv6(ip: string): boolean {
 }
 
 /**
- * With a hook, the address can be outside all subnets. Then it goes to the interface of the ring.
+ * Finds the interface for an address. With a hook, the address can be outside all subnets. Then it goes to the interface of the ring.
  * @param own this host's addresses, without the shared ones and without `lo`
- * @param options.former stays as long as it is right, because a change reloads all balancers
+ * @param options.former the last place, which stays as long as it is right, because a change reloads all balancers
  */
 export function placeOf(
   ip: string,

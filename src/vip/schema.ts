@@ -21,7 +21,7 @@ export const sharedAddresses = listOf(RULE, ip)
   .refine(list => new Set(list).size === list.length, 'has an address twice')
   .prefault([])
   .describe(
-    'One or several IP addresses that the balancers share. The most useful balancer holds each ([second-balancer.md](second-balancer.md)). ' +
+    'One or several IP addresses that the balancers share. One balancer is active for each, and the others are its backups ([second-balancer.md](second-balancer.md)). ' +
       'Needs keepalived, `cluster.encrypt` and `cluster.balancer_key`.',
   )
 
@@ -49,7 +49,7 @@ export const failover = section({
       'How long a balancer that stops waits for its connections, after it has handed over its addresses.',
     ),
   hook: orNull(line.min(1, 'must not be empty')).describe(
-    'A shell command that runs on each balancer when an address has a new holder, and every 10 s on the holder. For networks that ignore ARP, such as most clouds.',
+    'A shell command that runs on each balancer when an address has a new active balancer, and every 10 s on the active one. For networks that ignore ARP, such as most clouds.',
   ),
 }).describe('How `address` moves between the balancers.')
 

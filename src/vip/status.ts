@@ -1,45 +1,26 @@
 /** The shared addresses as the other modules see and move them. */
 import { MusterError } from '../base/index.ts'
-
-/**
- * How useful a balancer is for visitors, the best first.
- * - `alone`: it sees no other member of the ring.
- * - `some-pools-empty`, `all-pools-empty`: another balancer has live servers in more pools.
- * - `unresponsive`: HAProxy runs, but does not answer its agent.
- * - `drained`, `leaving`: by an operator.
- * - `down`: HAProxy does not run. Only such a balancer never holds an address.
- */
-export const USEFULNESS = [
-  'ready',
-  'alone',
-  'some-pools-empty',
-  'all-pools-empty',
-  'unresponsive',
-  'drained',
-  'leaving',
-  'down',
-] as const
-export type Usefulness = (typeof USEFULNESS)[number]
+import type { Health } from './health.ts'
 
 /**
  * The part of a balancer in one address.
- * - `holder`: the address is on its interface.
+ * - `active`: the address is on its interface.
  * - `taking`: it takes the address over in a planned move.
- * - `backup`: it takes over if the holder falls silent.
- * - `listening`: it takes part in VRRP without the address, until it hears the holder there.
+ * - `backup`: it takes over if the active balancer falls silent.
+ * - `listening`: it takes part in VRRP without the address, until it hears the active balancer there.
  * - `fault`: it cannot hold the address. A problem says why.
  */
-export const ROLES = ['holder', 'taking', 'backup', 'listening', 'fault'] as const
+export const ROLES = ['active', 'taking', 'backup', 'listening', 'fault'] as const
 export type Role = (typeof ROLES)[number]
 
 /**
- * Why a planned move would break the open connections.
+ * The reasons why a planned move would break the open connections.
  * - `no-nft`, `no-ss`: the program is missing.
  * - `nft-refused`: the kernel lacks NFT_SOCKET or NFT_DUP.
- * - `no-socket-destroy`: the kernel lacks INET_DIAG_DESTROY, and the balancer has held the address in the last minute.
+ * - `no-socket-destroy`: the kernel lacks INET_DIAG_DESTROY, and the balancer was active in the last minute.
  * - `arp-settings`: `arp_ignore=1` and `arp_announce=2` cannot be set, as in a container without `sysctls`.
  * - `bound`: HAProxy listens on the shared address itself, instead of on all addresses.
- * - `hook`: a provider or a router moves the address. Such a network may drop packets that are passed on, so none are.
+ * - `hook`: a provider or a router moves the address. Such a network may drop forwarded packets, so Muster forwards none.
  */
 export const OBSTACLES = [
   'no-nft',
@@ -56,41 +37,33 @@ export type Obstacle = (typeof OBSTACLES)[number]
 export interface Participant {
   readonly name: string
   readonly role: Role
-  readonly usefulness: Usefulness
-  /** Its agent has not answered for a second. The other fields may be outdated. */
+  readonly health: Health
+  /** True if its agent has not answered for a second. The other fields may be outdated. */
   readonly isSilent: boolean
-  /** It has held the address, and may still have connections. The holder passes their packets on. */
+  /** True if the balancer was active, and may still have connections. The active one forwards their packets. */
   readonly isDraining: boolean
-  /** The number of those connections. 0 unless `isDraining`. Undefined: not counted yet. */
+  /** The number of those connections. It is 0 unless `isDraining`, and undefined before the first count. */
   readonly connections: number | undefined
-  /** The age of the oldest of them, ms. Undefined if HAProxy does not tell it. */
+  /** The age of the oldest connection, ms, if HAProxy tells it. */
   readonly oldestMs: number | undefined
   readonly obstacle: Obstacle | undefined
 }
 
 export interface AddressStatus {
   readonly ip: string
-  /** The balancers that have the address now. Normally one. Silent ones count only if nobody else has it. */
-  readonly holders: readonly string[]
-  /** The balancer to which the holder hands the address over now. */
+  /** The balancers that have the address now. Normally that is one. A silent one counts only if nobody else has the address. */
+  readonly active: readonly string[]
+  /** The balancer to which the active one hands the address over now. */
   readonly movingTo: string | undefined
-  /** By name. This balancer is one of them. */
+  /** All balancers that share the address, also this one, sorted by name. */
   readonly balancers: readonly Participant[]
 }
 
-/** Why an address has a new holder. `failover`: the holder fell silent or gave up. `better`: the new one is more useful. */
-export const MOVE_CAUSES = [
-  'start',
-  'failover',
-  'operator',
-  'drained',
-  'leaving',
-  'better',
-  'balance',
-] as const
+/** The causes of a move. `failover`: the active balancer fell silent or gave up. `unhealthy`: it could not serve. */
+export const MOVE_CAUSES = ['start', 'failover', 'operator', 'drained', 'leaving', 'unhealthy'] as const
 export type MoveCause = (typeof MOVE_CAUSES)[number]
 
-/** A change of the holder, as this balancer has seen it. */
+/** A change of the active balancer, as this balancer has seen it. */
 export interface Move {
   readonly ip: string
   readonly from: string | undefined
@@ -100,20 +73,20 @@ export interface Move {
 
 /** Something that is wrong with a shared address. Times are in ms. */
 export type AddressProblem =
-  /** `agoMs` 0: they hold it now. Otherwise there has been one holder again for this time, at most 10 minutes. */
+  /** Several balancers are active. If `agoMs` is not 0, that has been over for this time, at most 10 minutes. */
   | {
-      readonly code: 'vip-two-holders'
+      readonly code: 'vip-two-active'
       readonly ip: string
-      readonly holders: readonly string[]
+      readonly active: readonly string[]
       readonly agoMs: number
     }
-  | { readonly code: 'vip-no-holder'; readonly ip: string }
-  /** `balancer` gets no VRRP packets from `holder`. It takes over only when the ring says that the holder has failed. */
+  | { readonly code: 'vip-none-active'; readonly ip: string }
+  /** `balancer` gets no VRRP packets from `active`. It takes over only when the ring says that `active` has failed. */
   | {
       readonly code: 'vip-vrrp-blocked'
       readonly ip: string
       readonly balancer: string
-      readonly holder: string
+      readonly active: string
     }
   /** A machine answers for the address, and no balancer says that it holds it. `mac` undefined: this host, by another program. */
   | { readonly code: 'vip-taken'; readonly ip: string; readonly mac: string | undefined }
@@ -141,21 +114,27 @@ export type AddressProblem =
 
 export interface MoveRequest {
   readonly ip: string
-  /** Default: the most useful other balancer. */
+  /** The successor. Default: the healthiest other balancer. */
   readonly to?: string | undefined
-  /** Moves even if connections break, or if `to` is less useful than the holder. */
+  /** True if the address moves even if connections break, or `to` is less healthy than the active balancer. */
   readonly isForced: boolean
 }
 
-/** Why an address has not moved. `--yes` overrides only `move-breaks` and `move-to-worse`. */
+export interface MoveTarget {
+  readonly to: string
+  /** The former active balancer, if the move must wait for the end of its connections. */
+  readonly waitsFor?: string | undefined
+}
+
+/** The reason why an address has not moved. `--yes` overrides `move-breaks`, `move-to-worse`, and the wait of `move-running`. */
 export type MoveRefusal =
-  | { readonly code: 'move-not-holder'; readonly ip: string; readonly holders: readonly string[] }
+  | { readonly code: 'move-not-active'; readonly ip: string; readonly active: readonly string[] }
   | { readonly code: 'move-no-target'; readonly ip: string; readonly to: string | undefined }
   | {
       readonly code: 'move-to-worse'
       readonly ip: string
       readonly to: string
-      readonly usefulness: Usefulness
+      readonly health: Health
     }
   | {
       readonly code: 'move-breaks'
@@ -163,6 +142,8 @@ export type MoveRefusal =
       readonly balancer: string
       readonly obstacle: Obstacle
     }
+  /** The move from `from` to `to` has not ended. */
+  | { readonly code: 'move-running'; readonly ip: string; readonly from: string; readonly to: string }
   | { readonly code: 'move-not-taken'; readonly ip: string; readonly to: string }
 
 /** The address has not moved. */
@@ -178,17 +159,17 @@ export class MoveRefusedError extends MusterError {
 
 /** The shared addresses of a balancer. Without `balancer.address`, the lists are empty. */
 export interface SharedAddresses {
-  /** Asks nobody: the balancers tell each other all changes at once. */
+  /** Returns the addresses without a question to anybody, because the balancers tell each other all changes at once. */
   status(): readonly AddressStatus[]
   problems(): readonly AddressProblem[]
-  /** Reports each new holder, also the first one that this agent sees. @returns a function that ends the reports */
+  /** Reports each new active balancer, also the first one after a boot. @returns a function that ends the reports */
   onMove(listener: (move: Move) => void): () => void
-  /** Tells where an address of this holder would go, or why it would not. Changes nothing. */
-  checkMove(request: MoveRequest): { readonly to: string } | MoveRefusal
+  /** Tells where an address of this balancer would go, or why it would not. Changes nothing. */
+  checkMove(request: MoveRequest): MoveTarget | MoveRefusal
   /**
    * Hands over an address that this balancer holds. Resolves when the other balancer has it. The open
    * connections stay here, and `status` counts them.
    * @throws MoveRefusedError
    */
-  move(request: MoveRequest): Promise<{ readonly to: string }>
+  move(request: MoveRequest): Promise<MoveTarget>
 }

@@ -1,23 +1,18 @@
 import { expect, test } from 'vitest'
-import { Election, type View } from './election.ts'
+import { Election } from './election.ts'
 import { keepalivedText } from './files.ts'
-import { balancingOfferOf, offerOf, targetOf } from './offers.ts'
+import { type HealthFacts, HealthMeter } from './health.ts'
 import { placeOf, routerIdsOf } from './place.ts'
-import { HOLDING } from './priority.ts'
+import { ACTIVE } from './priority.ts'
 import { type Other, report, type Standing } from './report.ts'
 import { failover } from './schema.ts'
-import { type Health, UsefulnessMeter } from './usefulness.ts'
+import { successorOf, targetOf } from './successor.ts'
+import type { View } from './view.ts'
 
 const IP = '10.0.0.50'
-const READY: Standing = {
-  node: 'lb-1',
-  usefulness: 'ready',
-  isSteady: true,
-  livePools: 2,
-  isSpare: false,
-}
-const HEALTHY: Health = { haproxy: 'running', isDrained: false, livePools: 2, isAlone: false }
-const HELD = { role: 'holder', term: 1, priority: HOLDING, held: { forMs: 0, cause: 'start' } } as const
+const READY: Standing = { node: 'lb-1', health: 'ready', livePools: 2 }
+const HEALTHY: HealthFacts = { haproxy: 'running', isDrained: false, livePools: 2, isAlone: false }
+const HELD = { role: 'active', priority: ACTIVE, active: { forMs: 60_000, cause: 'start' } } as const
 
 function other(number: number, more: Partial<Other> = {}): Other {
   return {
@@ -27,7 +22,6 @@ function other(number: number, more: Partial<Other> = {}): Other {
     source: `10.0.0.${number}`,
     peers: [],
     role: 'backup',
-    term: 0,
     priority: 190,
     isRemoved: false,
     isDeaf: false,
@@ -42,138 +36,155 @@ function other(number: number, more: Partial<Other> = {}): Other {
 function view(others: readonly Other[], more: Partial<View> = {}): View {
   return {
     self: READY,
+    canServe: true,
     others,
+    gossipClaims: [],
     isStarting: false,
-    isUrgent: false,
-    learningFrom: [],
     isRemoved: false,
-    intervalMs: 100,
+    isLeaving: false,
+    isHurried: false,
+    learningFrom: [],
+    failover: failover.parse({}),
     vrrp: { state: more.hasAddress ? 'MASTER' : 'BACKUP', sinceMs: 0, isArmed: true },
     hasAddress: false,
+    source: '10.0.0.1',
     hasSource: true,
-    isFree: false,
+    isUnanswered: false,
     forwarding: undefined,
     counted: undefined,
+    oldestSinceMs: undefined,
+    obstacle: undefined,
     ...more,
   }
 }
 
 function backup(): Election {
-  return new Election(IP, { isVerified: true, isListening: false, term: 0, isDraining: false }, 0)
+  return new Election(IP, { isVerified: true, isListening: false, isDraining: false }, 0)
 }
 
-test('a balancer that loses its servers is worse after a second, and steady ten seconds after they return', () => {
-  const meter = new UsefulnessMeter()
+function among(others: readonly Other[], self: Partial<Standing> = {}) {
+  return { self: { ...READY, ...self }, others, former: undefined }
+}
+
+test('a balancer is worse a second after it loses all servers, and ten seconds after it loses some', () => {
+  const meter = new HealthMeter()
   const at = (nowMs: number, livePools: number) =>
-    meter.measure({ ...HEALTHY, livePools }, false, 2, nowMs)
-  at(0, 2)
-  expect(at(20_000, 1).usefulness).toBe('ready')
-  expect(at(21_000, 1).usefulness).toBe('some-pools-empty')
-  expect(at(22_000, 2)).toMatchObject({ usefulness: 'ready', isSteady: false })
-  expect(at(32_000, 2).isSteady).toBe(true)
-  expect(meter.measure({ ...HEALTHY, haproxy: 'down' }, false, 2, 32_001).usefulness).toBe('down')
+    meter.measure({ ...HEALTHY, livePools }, false, 2, nowMs).health
+  expect([at(0, 2), at(1_000, 1), at(10_999, 1)]).toEqual(['ready', 'ready', 'ready'])
+  expect([at(11_000, 1), at(12_000, 2)]).toEqual(['some-pools-empty', 'ready'])
+  expect([at(13_000, 0), at(14_000, 0)]).toEqual(['ready', 'all-pools-empty'])
+  expect(meter.measure({ ...HEALTHY, haproxy: 'down' }, false, 2, 14_001).health).toBe('down')
 })
 
 test('a pool without servers on all balancers makes none of them worse', () => {
-  expect(new UsefulnessMeter().measure({ ...HEALTHY, livePools: 0 }, false, 0, 0).usefulness).toBe(
-    'ready',
-  )
+  expect(new HealthMeter().measure({ ...HEALTHY, livePools: 0 }, false, 0, 0).health).toBe('ready')
 })
 
-test('a holder offers its address to a better balancer that is steady, and to any better one if it serves nobody', () => {
-  const worse = { ...READY, usefulness: 'all-pools-empty', livePools: 0 } as const
-  expect(offerOf(READY, [other(2)], false)).toBeUndefined()
-  const unsteady = [other(2, { isSteady: false })]
-  expect(offerOf({ ...READY, usefulness: 'some-pools-empty' }, unsteady, false)).toBeUndefined()
-  expect(offerOf(worse, unsteady, false)).toMatchObject({ to: 'lb-2' })
-  expect(offerOf(worse, [other(2, { isFresh: false }), other(3)], false)).toMatchObject({ to: 'lb-3' })
+test('a balancer that lacks servers hands over only to one that has more', () => {
+  const lacking = { health: 'some-pools-empty', livePools: 1 } as const
+  const options = { canServe: false, isUrgent: false, failedOffers: 0 }
+  const equal = other(2, lacking)
+  expect(successorOf(among([equal, other(3, { isFresh: false })], lacking), options)).toBeUndefined()
+  expect(successorOf(among([equal, other(3)], lacking), options)).toEqual({ to: 'lb-3' })
 })
 
 test('a balancer that stops waits for a successor with servers, until it must go', () => {
-  const leaving = { ...READY, usefulness: 'leaving' } as const
-  const justBooted = [other(2, { livePools: 0 })]
-  expect(offerOf(leaving, justBooted, false)).toBeUndefined()
-  expect(offerOf(leaving, justBooted, true)).toMatchObject({ to: 'lb-2', cause: 'leaving' })
-  expect(offerOf(leaving, [other(2, { usefulness: 'leaving' })], true)).toBeUndefined()
+  const successor = (candidate: Other, isUrgent: boolean) =>
+    successorOf(among([candidate], { health: 'leaving' }), {
+      canServe: true,
+      isUrgent,
+      failedOffers: 0,
+    })
+  const justBooted = other(2, { livePools: 0 })
+  expect(successor(justBooted, false)).toBeUndefined()
+  expect(successor(justBooted, true)).toEqual({ to: 'lb-2' })
+  expect(successor(other(2, { health: 'leaving' }), true)).toBeUndefined()
+})
+
+test('an offer that is not taken goes to the next successor', () => {
+  const election = backup()
+  const drained = view([other(2), other(3)], {
+    hasAddress: true,
+    self: { ...READY, health: 'drained' },
+  })
+  election.decide(drained, 0)
+  expect(election.offer?.to).toBe('lb-2')
+  election.decide(drained, 6_000)
+  expect(election.offer?.to).toBe('lb-3')
+})
+
+test("an operator's choice of a drained balancer holds until its health changes", () => {
+  const election = backup()
+  const offerAt = (nowMs: number, health: Standing['health']) => {
+    election.decide(view([other(2)], { hasAddress: true, self: { ...READY, health } }), nowMs)
+    return election.offer?.to
+  }
+  const offer = { to: 'lb-1', cause: 'operator', isForced: true } as const
+  election.decide(view([other(2, { ...HELD, offer })]), 0)
+  expect([offerAt(1, 'drained'), offerAt(2, 'ready')]).toEqual([undefined, undefined])
+  expect(offerAt(3, 'drained')).toBe('lb-2')
 })
 
 test("an operator's move prefers a balancer that can take the connections, and else needs a yes", () => {
   const request = { ip: IP, isForced: false }
   const limited = other(2, { obstacle: 'no-nft' })
-  expect(targetOf(request, READY, [limited, other(3)])).toEqual({ to: 'lb-3' })
-  expect(targetOf(request, READY, [limited])).toMatchObject({ code: 'move-breaks', balancer: 'lb-2' })
-  expect(targetOf({ ...request, isForced: true }, READY, [limited])).toEqual({ to: 'lb-2' })
-  expect(targetOf(request, READY, [other(2, { usefulness: 'drained' })])).toMatchObject({
+  expect(targetOf(request, among([limited, other(3)]))).toEqual({ to: 'lb-3' })
+  expect(targetOf(request, among([limited]))).toMatchObject({ code: 'move-breaks', balancer: 'lb-2' })
+  expect(targetOf({ ...request, isForced: true }, among([limited]))).toEqual({ to: 'lb-2' })
+  expect(targetOf(request, among([other(2, { health: 'drained' })]))).toMatchObject({
     code: 'move-to-worse',
   })
 })
 
-test('the balance does not undo the move of an operator', () => {
-  const countHeld = (node: string) => (node === 'lb-1' ? 2 : 0)
-  expect(balancingOfferOf(READY, [other(2)], countHeld)).toMatchObject({ to: 'lb-2' })
-  expect(balancingOfferOf(READY, [other(2, { isSpare: true })], countHeld)).toBeUndefined()
-})
-
 test('a balancer whose HAProxy is back at once stays below its successor for a moment', () => {
   const election = backup()
-  const successor = other(2, { isSteady: false, priority: 65 })
+  const successor = other(2, { priority: 65 })
   election.decide(view([successor], { hasAddress: true }), 0)
   expect(election.decide(view([successor]), 1_000).priority).toBeLessThan(successor.priority)
   expect(election.decide(view([successor]), 5_000).priority).toBeGreaterThan(successor.priority)
 })
 
-test('a balancer outbids the holder only after it can pass packets on', () => {
+test('a balancer outbids the active balancer only after it can forward packets', () => {
   const election = backup()
-  const holder = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'operator', isForced: false } })
-  const before = election.decide(view([holder]), 0)
+  const active = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'operator', isForced: false } })
+  const before = election.decide(view([active]), 0)
   expect(before.forwardTo?.node).toBe('lb-2')
-  expect(before.priority).toBeLessThan(HOLDING)
+  expect(before.priority).toBeLessThan(ACTIVE)
   const after = (works: boolean) =>
-    election.decide(view([holder], { forwarding: { to: 'lb-2', works } }), 1)
-  expect(after(false).priority).toBeLessThan(HOLDING)
-  expect(after(true).priority).toBeGreaterThan(HOLDING)
+    election.decide(view([active], { forwarding: { to: 'lb-2', works } }), 1)
+  expect(after(false).priority).toBeLessThan(ACTIVE)
+  expect(after(true).priority).toBeGreaterThan(ACTIVE)
 })
 
-test("a balancer waits for the holder's stick tables before it outbids it, but not until the offer ends", () => {
-  const holder = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'leaving', isForced: true } })
+test("a balancer waits for the active balancer's stick tables before it outbids it, but not until the offer ends", () => {
+  const active = other(2, { ...HELD, offer: { to: 'lb-1', cause: 'leaving', isForced: true } })
   const election = backup()
   const priorityAt = (nowMs: number, learningFrom: string[]) =>
-    election.decide(view([holder], { forwarding: { to: 'lb-2', works: true }, learningFrom }), nowMs)
+    election.decide(view([active], { forwarding: { to: 'lb-2', works: true }, learningFrom }), nowMs)
       .priority
-  expect(priorityAt(0, ['lb-2'])).toBeLessThan(HOLDING)
-  expect(priorityAt(1_000, ['lb-3'])).toBeGreaterThan(HOLDING)
-  expect(priorityAt(2_999, ['lb-2'])).toBeLessThan(HOLDING)
-  expect(priorityAt(3_000, ['lb-2'])).toBeGreaterThan(HOLDING)
+  expect(priorityAt(0, ['lb-2'])).toBeLessThan(ACTIVE)
+  expect(priorityAt(1_000, ['lb-3'])).toBeGreaterThan(ACTIVE)
+  expect(priorityAt(2_999, ['lb-2'])).toBeLessThan(ACTIVE)
+  expect(priorityAt(3_000, ['lb-2'])).toBeGreaterThan(ACTIVE)
 })
 
-test('after a power cut, no packet goes to the dead holder, and its last report is no second holder', () => {
+test('after a power cut, no packet goes to the dead balancer, and its last report is no conflict', () => {
   const election = backup()
   election.decide(view([other(2, HELD)]), 0)
   for (const nowMs of [330, 900]) {
     expect(
       election.decide(view([other(2, HELD)], { hasAddress: true }), nowMs).forwardTo,
     ).toBeUndefined()
-    expect(election.holders.names).toEqual(['lb-1'])
+    expect(election.active.names).toEqual(['lb-1'])
   }
-  expect(election.holders.problems(false, 900)).toEqual([])
+  expect(election.active.problems(false, 900)).toEqual([])
 })
 
-test('a holder that has long been dead is not named between two later holders', () => {
+test('an active balancer that has long been dead is not named between two later ones', () => {
   const election = backup()
   const dead = other(2, { ...HELD, isFresh: false, isPresent: false })
   election.decide(view([dead, other(3)], { hasAddress: true }), 0)
   expect(election.decide(view([dead, other(3)]), 1_000).move).toBeUndefined()
-})
-
-test('of two holders that hear no VRRP, the one with the lower priority gives up', () => {
-  const election = backup()
-  const look = (nowMs: number) =>
-    election.decide(view([other(2, { ...HELD, heardAtMs: nowMs })], { hasAddress: true }), nowMs)
-  expect(look(0).isArmed).toBe(true)
-  expect(look(400).isArmed).toBe(false)
-  expect(election.holders.problems(false, 400)).toEqual([
-    { code: 'vip-two-holders', ip: IP, holders: ['lb-1', 'lb-2'], agoMs: 0 },
-  ])
 })
 
 test('a balancer sends VRRP also to one that only the others have heard, for a day', () => {

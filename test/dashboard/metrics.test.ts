@@ -84,7 +84,7 @@ test('Prometheus has data for each panel, and each alert follows its trouble', {
     secret: string
   }
   const { query, untilData } = await startPrometheus(tier, secret)
-  const alerts = new Set(['MusterAddressHolders', 'MusterLogsBehind', 'MusterLogsLost']) // the next tests have them
+  const alerts = new Set(['MusterAddressNotOneActive', 'MusterLogsBehind', 'MusterLogsLost']) // the next tests have them
   const untilAlert = (name: string, state = 'pending|firing') => {
     alerts.add(name)
     return untilData(`ALERTS{alertname="${name}", alertstate=~"${state}"}`)
@@ -118,9 +118,9 @@ test('Prometheus has data for each panel, and each alert follows its trouble', {
 test('an alert fires unless exactly one balancer holds a shared address', {
   tags: 'long',
 }, async () => {
-  /** The series of a balancer that sees these holders. */
-  const seriesOf = (node: string, holders: string[]) => {
-    const sharedAddresses = [{ ip: '10.0.0.50', holders, moves: 0, balancers: [], notes: [] }]
+  /** The series of a balancer that sees these active balancers. */
+  const seriesOf = (node: string, active: string[]) => {
+    const sharedAddresses = [{ ip: '10.0.0.50', active, moves: 0, balancers: [], notes: [] }]
     const report = { ...REPORTS.first, node, sharedAddresses }
     const text = metricsText(report, () => undefined)
     return [...text.matchAll(/^(muster_address_.*)} (\d+)$/gm)].map(([, start, value]) => ({
@@ -128,7 +128,7 @@ test('an alert fires unless exactly one balancer holds a shared address', {
       values: `${value}x5`,
     }))
   }
-  const expr = 'count(ALERTS{alertname="MusterAddressHolders",alertstate="firing"}) or vector(0)'
+  const expr = 'count(ALERTS{alertname="MusterAddressNotOneActive",alertstate="firing"}) or vector(0)'
   const situation = (first: string[], second: string[], value: number) => ({
     input_series: [...seriesOf('lb-1', first), ...seriesOf('lb-2', second)],
     promql_expr_test: [{ expr, eval_time: '3m', exp_samples: [{ labels: '{}', value }] }],

@@ -30,7 +30,7 @@ function untilPrinted(command: TestProcess, text: string) {
   )
 }
 
-test('move-address, drain and leave hand the address over, and wait for the connections of its holder', async () => {
+test('move-address, drain and leave hand the address over, and wait for the connections of its active balancer', async () => {
   await using tier = await AddressTier.start({ webapp: WEBAPP })
   const { address } = tier
   const web = tier.servers[0] as Machine
@@ -39,9 +39,9 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   await tier.untilServing()
   await eventually(
     () => tier.askOn(web, 'status').catch(String),
-    status => /holder +ready/.test(status) && /backup +ready/.test(status),
+    status => /active +ready/.test(status) && /backup +ready/.test(status),
   )
-  const first = await tier.untilHolder()
+  const first = await tier.untilActive()
   const second = tier.balancers.find(balancer => balancer !== first) as Machine
   expect(await tier.askOn(web, 'move-address', first.name)).toContain('already')
 
@@ -50,7 +50,7 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   const move = start(web, 'move-address', '--timeout', '1s')
   expect(await move.exited).toBe(5)
   expect(move.output).toContain(`to move it back: muster move-address ${first.name}`)
-  expect(await tier.untilHolder(address, first)).toBe(second)
+  expect(await tier.untilActive(address, first)).toBe(second)
   await eventually(
     () => tier.askOn(web, 'why', address),
     why => why.includes(`${second.name} holds ${address}`) && why.includes('still has 1 connection'),
@@ -61,7 +61,7 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   using beforeDrain = await openSocket(tier)
   const drain = start(web, 'drain', second.name, '--timeout', '5m')
   await untilPrinted(drain, `${second.name} still has 1 connection`)
-  expect(await tier.untilHolder(address, second)).toBe(first)
+  expect(await tier.untilActive(address, second)).toBe(first)
   // The only other balancer is drained.
   for (const args of [['drain', first.name], ['leave'], ['move-address']]) {
     const refused = start(first, ...args)
@@ -80,10 +80,10 @@ test('move-address, drain and leave hand the address over, and wait for the conn
   await untilPrinted(leave, `${first.name} still has 1 connection`)
   await beforeLeave.echoAndClose()
   expect(await leave.exited).toBe(0)
-  expect(await tier.untilHolder(address, first)).toBe(second)
+  expect(await tier.untilActive(address, first)).toBe(second)
 })
 
-test('status names both holders while the balancers are cut off from each other, and afterwards', async () => {
+test('status names both active balancers while the balancers are cut off from each other, and afterwards', async () => {
   await using tier = await AddressTier.start()
   const web = tier.servers[0] as Machine
   const untilStatus = (machine: Machine, pattern: RegExp) =>
@@ -94,23 +94,13 @@ test('status names both holders while the balancers are cut off from each other,
   await tier.untilSteady()
   await tier.cutBalancers()
   for (const machine of [...tier.balancers, web])
-    await untilStatus(machine, /has more than one holder.*\(harm: users\)\n.*lb-1 and lb-2 hold/)
+    await untilStatus(
+      machine,
+      /has more than one active balancer.*\(harm: users\)\n.*lb-1 and lb-2 hold/,
+    )
   expect(await tier.arping()).toEqual(['lb-1', 'lb-2'])
   await tier.heal()
-  const holder = await tier.untilHolder()
-  await untilStatus(holder, /warning: lb-1 and lb-2 held/)
-  expect(await tier.askOn(holder, 'history', tier.address)).toContain('lb-1 and lb-2 hold')
-})
-
-test('status names both holders if the balancers have never reached each other', async () => {
-  await using tier = await AddressTier.lay({})
-  await tier.machines.network.separate([1, 2])
-  tier.addBalancer()
-  tier.addBalancer()
-  tier.addServer()
-  for (const machine of tier.balancers)
-    await eventually(
-      () => tier.askOn(machine, 'status').catch(String),
-      status => /lb-1 and lb-2 hold/.test(status),
-    )
+  const active = await tier.untilActive()
+  await untilStatus(active, /warning: lb-1 and lb-2 held/)
+  expect(await tier.askOn(active, 'history', tier.address)).toContain('lb-1 and lb-2 hold')
 })

@@ -64,15 +64,15 @@ test('a certificate for the shared address is ordered and renewed, whichever bal
   await using scope = new Scope()
   const { tier, authority, ca } = await startSite(scope, { lifetimeS: 45 })
   const serials = [await untilNewCertificate(tier, ca)]
-  const holders = new Set<string>()
+  const allActive = new Set<string>()
   for (const _ of [1, 2]) {
     const former = await tier.untilSteady()
     await tier.askOn(former, 'move-address')
-    holders.add((await tier.untilHolder(tier.address, former)).name)
+    allActive.add((await tier.untilActive(tier.address, former)).name)
     serials.push(await untilNewCertificate(tier, ca)) // it may have been renewed during the move
     serials.push(await untilNewCertificate(tier, ca, serials))
   }
-  expect(holders.size).toBe(2)
+  expect(allActive.size).toBe(2)
   expect(authority.orders).toBeLessThanOrEqual(new Set(serials).size + 1) // the next one may have begun
   console.log({ certificates: new Set(serials).size, orders: authority.orders })
 })
@@ -81,14 +81,14 @@ test('a balancer that does not hold the shared address orders a certificate for 
   await using scope = new Scope()
   const { tier, ca } = await startSite(scope, { lifetimeS: 30 })
   const serial = await untilNewCertificate(tier, ca)
-  const holder = await tier.untilSteady()
-  const backup = tier.balancers.find(balancer => balancer !== holder) as Machine
-  await tier.kill(holder, 'agent') // its HAProxy and keepalived go on
+  const active = await tier.untilSteady()
+  const backup = tier.balancers.find(balancer => balancer !== active) as Machine
+  await tier.kill(active, 'agent') // its HAProxy and keepalived go on
   await eventually(
     () => served(tier.ip(backup.host), ca),
     other => other !== serial,
   )
-  expect(await tier.holders()).toEqual([holder])
+  expect(await tier.activeBalancers()).toEqual([active])
 })
 
 /** A client that keeps its connection. */
@@ -142,7 +142,7 @@ function http2Client(host: string, ca: string): Client {
   return { connections: () => connections, post, [Symbol.dispose]: () => session?.destroy() }
 }
 
-test('clients that keep a connection with TLS or HTTP/2 leave the former holder, and lose no request', async () => {
+test('clients that keep a connection with TLS or HTTP/2 leave the former active balancer, and lose no request', async () => {
   await using scope = new Scope()
   const { tier, ca } = await startSite(scope)
   await untilNewCertificate(tier, ca)
@@ -163,19 +163,19 @@ test('clients that keep a connection with TLS or HTTP/2 leave the former holder,
     }
   })
   const moves = [
-    (holder: Machine) => tier.askOn(holder, 'move-address'),
-    (holder: Machine) => tier.askOn(holder, 'move-address'),
-    (holder: Machine) => tier.shutDown(holder),
+    (active: Machine) => tier.askOn(active, 'move-address'),
+    (active: Machine) => tier.askOn(active, 'move-address'),
+    (active: Machine) => tier.shutDown(active),
   ]
   await until(() => clients.every(client => client.connections() > 0))
   for (const move of moves) {
-    const holder = await tier.untilSteady()
+    const active = await tier.untilSteady()
     const before = clients.map(client => client.connections())
-    await move(holder)
+    await move(active)
     await until(() => clients.every((client, i) => client.connections() > (before[i] ?? 0)))
-    if (!tier.machines.hasPower(holder.host)) continue
+    if (!tier.machines.hasPower(active.host)) continue
     const open = ['ss', '-Htn', 'state', 'established', 'src', tier.address]
-    await until(async () => (await tier.machines.network.exec(holder.host, ...open)) === '')
+    await until(async () => (await tier.machines.network.exec(active.host, ...open)) === '')
   }
   isOver = true
   await Promise.all(browsing)

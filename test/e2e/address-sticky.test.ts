@@ -16,7 +16,7 @@ const USERS_PER_ROUND = 6
 async function isHeard(balancer: Machine, by: Machine): Promise<boolean> {
   const { addresses } = await apiRequest(by.agent.socket, 'GET /v1/addresses')
   const seen = addresses[0]?.balancers.find(({ name }) => name === balancer.name)
-  return seen?.isSilent === false && seen.role !== 'fault' && seen.usefulness === 'ready'
+  return seen?.isSilent === false && seen.role !== 'fault' && seen.health === 'ready'
 }
 
 test('users who are bound by a cookie, their address, a header or a hash keep their server through each planned move', async () => {
@@ -36,9 +36,9 @@ test('users who are bound by a cookie, their address, a header or a hash keep th
   let nextUser = FIRST_USER
   let requests = 0
 
-  /** New users come to the holder. Then all users send requests until the address has moved, and once more. */
-  async function expectSameServers(move: (holder: Machine) => Promise<unknown>): Promise<void> {
-    const holder = await tier.untilHolder()
+  /** New users come to the active balancer. Then all users send requests until the address has moved, and once more. */
+  async function expectSameServers(move: (active: Machine) => Promise<unknown>): Promise<void> {
+    const active = await tier.untilActive()
     const ips = Array.from({ length: USERS_PER_ROUND }, () => tier.ip(nextUser++))
     for (const ip of ips)
       execFileSync(programPath('ip'), [
@@ -49,35 +49,35 @@ test('users who are bound by a cookie, their address, a header or a hash keep th
         tier.machines.network.clientCable,
       ])
     // Each request sends its entry again. So half of the users are silent during the move.
-    const [active, silent] = [site.usersAt(ips.slice(0, 3)), site.usersAt(ips.slice(3))]
-    users.push(...active, ...silent)
-    await strayed([...active, ...silent], tier.address)
+    const [browsing, silent] = [site.usersAt(ips.slice(0, 3)), site.usersAt(ips.slice(3))]
+    users.push(...browsing, ...silent)
+    await strayed([...browsing, ...silent], tier.address)
     let hasMoved = false
-    const moving = move(holder).finally(() => (hasMoved = true))
+    const moving = move(active).finally(() => (hasMoved = true))
     const browse = async () => {
-      for (let round = 0; !hasMoved; round++, requests += active.length)
-        expect(await strayed(active, tier.address, round % 2 === 0 ? 'GET' : 'POST')).toEqual([])
+      for (let round = 0; !hasMoved; round++, requests += browsing.length)
+        expect(await strayed(browsing, tier.address, round % 2 === 0 ? 'GET' : 'POST')).toEqual([])
     }
     await Promise.all([moving, browse()])
-    await tier.untilHolder(tier.address, holder)
+    await tier.untilActive(tier.address, active)
     expect(await strayed(users, tier.address)).toEqual([])
     requests += users.length
   }
 
   const first = await untilSteady()
-  await expectSameServers(holder => tier.askOn(holder, 'move-address'))
+  await expectSameServers(active => tier.askOn(active, 'move-address'))
   await untilSteady()
-  await expectSameServers(holder => tier.askOn(holder, 'move-address', first.name))
+  await expectSameServers(active => tier.askOn(active, 'move-address', first.name))
   await untilSteady()
-  await expectSameServers(holder => tier.shutDown(holder))
+  await expectSameServers(active => tier.shutDown(active))
   await untilSteady()
-  await expectSameServers(holder => tier.shutDown(holder))
+  await expectSameServers(active => tier.shutDown(active))
   // The last balancer stops as soon as it hears a rebooted one, which then has all that is known.
-  await expectSameServers(async holder => {
+  await expectSameServers(async active => {
     await tier.boot(first)
-    await until(() => isHeard(first, holder))
-    await tier.shutDown(holder)
+    await until(() => isHeard(first, active))
+    await tier.shutDown(active)
   })
-  expect(await tier.untilHolder()).toBe(first)
+  expect(await tier.untilActive()).toBe(first)
   console.log({ moves: 5, users: users.length, requests, strayed: 0 })
 })

@@ -18,6 +18,6 @@ test("a balancer holds the shared address also if its own template lacks Muster'
       return { balancer: { template } }
     },
   })
-  await tier.untilHolder()
+  await tier.untilActive()
   expect((await get(tier.site)).status).toBe(200)
 })

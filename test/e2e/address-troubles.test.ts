@@ -10,7 +10,7 @@ import { AddressTier } from '../../lab/harness/address-tier.ts'
 import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { ask } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest, RefusedError } from '../../src/api/index.ts'
 import { tableOf, tableText } from '../../src/vip/files.ts'
 
 async function untilSaid(machine: Machine, sentence: RegExp): Promise<void> {
@@ -103,7 +103,7 @@ test('a balancer names a missing keepalived and an address outside its subnets, 
   await tier.untilServing()
   expect(await ask(tier.siteAt(tier.ip(1)))).toBe('web-1')
   await install()
-  await tier.untilHolder()
+  await tier.untilActive()
 })
 
 test('without nft, a move says that it would break connections, and SIGTERM moves the address anyway', async () => {
@@ -111,20 +111,20 @@ test('without nft, a move says that it would break connections, and SIGTERM move
   await hide(tier, 2, 'nft')
   const first = tier.addBalancer()
   tier.addServer()
-  await tier.untilHolder()
+  await tier.untilActive()
   const second = tier.addBalancer()
   await tier.untilSteady()
   await untilSaid(first, /would break open connections, because .*nft/)
   await expect(move(tier, first, second)).rejects.toThrow(/nft/)
   await tier.signal(first.name, 'TERM')
-  expect(await tier.untilHolder(tier.address, first)).toBe(second)
+  expect(await tier.untilActive(tier.address, first)).toBe(second)
 })
 
 test('a new balancer behind a firewall for VRRP takes nothing, but a planned move to it breaks nothing', async () => {
   await using tier = await AddressTier.lay()
   const first = tier.addBalancer()
   tier.addServer()
-  await tier.untilHolder()
+  await tier.untilActive()
   await tier.untilServing()
   using socket = await openSocket(tier)
   await tier.cutVrrp([first, { ...first, host: 2 }])
@@ -133,17 +133,17 @@ test('a new balancer behind a firewall for VRRP takes nothing, but a planned mov
   expect(tier.moves.map(({ to }) => to)).toEqual(['lb-1'])
   await tier.untilServing()
   await eventually(() => move(tier, first, second), Boolean)
-  expect(await tier.untilHolder(tier.address, first)).toBe(second)
+  expect(await tier.untilActive(tier.address, first)).toBe(second)
   await socket.echo()
   await tier.cutPower(second)
-  expect(await tier.untilHolder()).toBe(first)
+  expect(await tier.untilActive()).toBe(first)
 })
 
 test('a member that calls itself a balancer, but lacks the balancer key, is no peer', async () => {
   const otherKey = { cluster: { balancer_key: Buffer.alloc(32, 7).toString('base64') } }
   await using tier = await AddressTier.lay({ settings: (_, name) => (name === 'lb-2' ? otherKey : {}) })
   const first = tier.addBalancer()
-  await tier.untilHolder()
+  await tier.untilActive()
   tier.addBalancer()
   await untilSaid(first, /balancer lb-2 does not answer this one/)
   expect(readFileSync(join(first.agent.directory, 'r/vip/keepalived.conf'), 'utf8')).not.toContain(
@@ -157,76 +157,60 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   const first = await tier.untilSteady()
   await tier.kill(first, 'keepalived', 'STOP')
   await untilSaid(first, /keepalived has failed on this balancer.*frozen/)
-  const holder = await tier.untilSteady()
-  await tier.kill(holder, 'agent')
-  await tier.kill(holder, 'haproxy')
-  await tier.untilHolder(tier.address, holder)
+  const active = await tier.untilSteady()
+  await tier.kill(active, 'agent')
+  await tier.kill(active, 'haproxy')
+  await tier.untilActive(tier.address, active)
 })
 
-test('connections survive moves over three balancers, new agents, a flushed firewall and SYN cookies', async () => {
+test('a connection survives new agents, a flushed firewall and SYN cookies, and a move to a third balancer waits for it', async () => {
   await using tier = await AddressTier.start({ balancers: 3 })
   const first = await tier.untilSteady()
   const [second, third] = tier.balancers.filter(balancer => balancer !== first) as [Machine, Machine]
   using oldest = await openSocket(tier)
+  await on(tier, second.host, 'echo 2 > /proc/sys/net/ipv4/tcp_syncookies')
   await move(tier, first, second)
-  using middle = await openSocket(tier)
-  await on(tier, third.host, 'echo 2 > /proc/sys/net/ipv4/tcp_syncookies')
-  await tier.untilSteady()
-  await move(tier, second, third)
-  await Promise.all([oldest.echo(), middle.echo(), ask(tier.site)])
+  await Promise.all([oldest.echo(), ask(tier.site)])
+  await expect(move(tier, second, third)).rejects.toThrow(RefusedError)
 
   const movesBefore = tier.moves.length
-  for (const balancer of [third, second, first]) {
+  for (const balancer of [second, first]) {
     await tier.kill(balancer, 'agent')
     await balancer.agent.process.exited
     balancer.agent = tier.startAgain(balancer.name, balancer.host)
     await tier.untilSteady()
-    await Promise.all([oldest.echo(), middle.echo()])
+    await oldest.echo()
   }
   expect(tier.moves).toHaveLength(movesBefore)
-  await on(tier, third.host, 'nft flush ruleset')
-  await until(async () => (await on(tier, third.host, 'nft list tables')) !== '')
+  await on(tier, second.host, 'nft flush ruleset')
+  await until(async () => (await on(tier, second.host, 'nft list tables')) !== '')
   await oldest.echo()
 
-  middle[Symbol.dispose]()
-  await tier.shutDown(second)
+  const args = ['move-address', third.name, '--socket', third.agent.socket]
+  const command = tier.spawn([tier.node, tier.program, ...args], {}, third.host)
+  await until(() => command.output.includes(`${first.name} still has 1 connection`))
   await oldest.echo()
-  await move(tier, third, first)
-  await oldest.echo()
-  await until(async () => (await on(tier, third.host, 'nft list tables')) === '')
+  expect(tier.moves).toHaveLength(movesBefore)
+  oldest[Symbol.dispose]()
+  expect(await command.exited, command.output).toBe(0)
+  expect(await tier.untilActive()).toBe(third)
+  for (const { host } of tier.balancers)
+    await until(async () => (await on(tier, host, 'nft list tables')) === '')
 })
 
-test('a backup whose cable was cut takes nothing from the holder when it returns', async () => {
-  await using tier = await AddressTier.start()
-  const holder = await tier.untilSteady()
-  const backup = otherThan(tier, holder)
-  using socket = await openSocket(tier)
-  await on(tier, backup.host, 'tc qdisc add dev data root pfifo limit 0')
-  await tier.machines.network.deafen(backup.host, ['data'])
-  await until(() => tier.hasAddress(backup.host))
-  await tier.machines.network.undeafen(backup.host, ['data'])
-  await on(tier, backup.host, 'tc qdisc del dev data root')
-  expect(await tier.untilSteady()).toBe(holder)
-  await socket.echo()
-})
-
-test('two addresses go to two balancers, again after a reboot, and one can be removed without a restart', async () => {
+test('an operator spreads two addresses over two balancers, and one can be removed without a restart', async () => {
   await using tier = await AddressTier.start({ families: [4, 4] })
   const [kept, removed] = tier.addresses as [string, string]
-  const untilBothWork = () =>
-    until(async () => (await tier.untilHolder(kept)) !== (await tier.untilHolder(removed)))
-  await untilBothWork()
-  const holder = await tier.untilHolder(removed)
-  await tier.shutDown(holder)
-  await tier.boot(holder)
-  await untilBothWork()
   await tier.untilSteady()
+  const leaving = otherThan(tier, await tier.untilActive(kept))
+  await tier.askOn(leaving, 'move-address', leaving.name, '--address', removed)
+  expect(await tier.untilActive(removed)).toBe(leaving)
+  expect(await tier.untilSteady()).not.toBe(leaving)
 
-  const leaving = await tier.untilHolder(removed)
   const client = connect(tier.ports.site, removed)
   await once(client, 'connect')
   await setAddresses(tier, leaving, [kept])
-  const last = await tier.untilHolder(removed, leaving)
+  const last = await tier.untilActive(removed, leaving)
   client.write('GET / HTTP/1.0\r\n\r\n')
   expect(String((await once(client, 'data'))[0])).toMatch(/^HTTP\/1.\d 200/)
   client.destroy()
@@ -234,27 +218,6 @@ test('two addresses go to two balancers, again after a reboot, and one can be re
   for (const { host } of tier.balancers)
     await until(async () => !(await on(tier, host, 'ip address')).includes(` ${removed}/`))
   expect(await ask(tier.site)).toBe('web-1')
-})
-
-test('a balancer that stops waits for a successor whose agent is silent for a moment', async () => {
-  await using tier = await AddressTier.start()
-  const holder = await tier.untilSteady()
-  const other = otherThan(tier, holder)
-  const chain =
-    'chain leaving { type filter hook output priority 0; tcp dport 7947 counter reject with tcp reset; }'
-  await on(tier, holder.host, `/usr/sbin/nft 'table inet cut { ${chain}; }'`)
-  await untilSaid(holder, /"isSilent":true/)
-  await tier.kill(holder, 'agent', 'TERM')
-  const countRefused = async () =>
-    Number(/packets (\d+)/.exec(await on(tier, holder.host, '/usr/sbin/nft list table inet cut'))?.[1])
-  const before = await countRefused()
-  await until(async () => (await countRefused()) >= before + 10, 'the holder keeps asking')
-  await tier.heal()
-  const moved = await eventually(
-    () => other.agent.process.output.match(`from ${holder.name} to ${other.name}, because .*`)?.[0],
-    line => line !== undefined,
-  )
-  expect(moved).toContain(`because ${holder.name} stops`)
 })
 
 test('a stray packet does not go round for ever while the address moves back, and one port of a client serves two connections', async () => {
@@ -316,9 +279,9 @@ test('a host that is no balancer any more keeps neither keepalived nor the addre
 
 test('a backup whose interface is made again can still take over, and removes an address that was added by hand', async () => {
   await using tier = await AddressTier.lay()
-  const holder = tier.addBalancer()
+  const active = tier.addBalancer()
   tier.addServer()
-  await tier.untilHolder()
+  await tier.untilActive()
   const makeInterface = `ip link add lan link data address 02:77:00:00:09:02 type macvlan; ip address add ${tier.ip(2)}/24 dev lan; ip link set lan up`
   await on(tier, 2, `ip -4 address flush dev data; ip link set data arp off; ${makeInterface}`)
   await on(tier, 1, `ip neighbour replace ${tier.ip(2)} lladdr 02:77:00:00:09:02 dev data`)
@@ -327,18 +290,18 @@ test('a backup whose interface is made again can still take over, and removes an
   await on(tier, 2, `ip link del lan; ${makeInterface}; ip address add ${tier.address}/32 dev lan`)
   await untilSaid(backup, /somebody else has added/)
   await tier.untilSteady()
-  await tier.cutPower(holder)
+  await tier.cutPower(active)
   await until(async () => (await on(tier, 2, 'ip address show dev lan')).includes(` ${tier.address}/`))
 })
 
-test('a holder that loses its own address gives the shared one up, and never gossips from it', async () => {
+test('an active balancer that loses its own address gives the shared one up, and never gossips from it', async () => {
   await using tier = await AddressTier.start({ balancers: 1 })
-  const holder = await tier.untilSteady()
+  const active = await tier.untilSteady()
   await on(tier, 1, `ip address del ${tier.ip(1)}/24 dev data`)
   await until(async () => !(await tier.hasAddress(1)))
   await on(tier, 1, `ip address add ${tier.ip(1)}/24 dev data`)
   await tier.untilSteady()
-  expect(holder.agent.process.output).not.toContain('starts anew')
+  expect(active.agent.process.output).not.toContain('starts anew')
 })
 
 test('an IPv6 address has a backup that hears VRRP, and keeps its connections in a planned move', async () => {

@@ -182,7 +182,7 @@ async function shareAddress(): Promise<void> {
   const { name, agent } = tier.addBalancer()
   await eventually(
     () => ask(agent.socket, 'GET /v1/addresses'),
-    ({ addresses }) => addresses[0]?.holders.length === 1,
+    ({ addresses }) => addresses[0]?.active.length === 1,
   )
   await ask(agent.socket, 'POST /v1/move-address', { address: tier.address, to: name })
 }

@@ -7,10 +7,10 @@ import { AddressTier } from '../../lab/harness/address-tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 
-test('the hook learns each holder and the end of the last one, and doctor shows its failure', async () => {
+test('the hook learns each active balancer and the end of the last one, and doctor shows its failure', async () => {
   await using tier = await AddressTier.start({
     settings: ({ directory }) => {
-      const hook = `cd ${directory}; ! cat broken && echo $MUSTER_ADDRESS $MUSTER_HOLDER $MUSTER_IS_HOLDER >>$MUSTER_NODE.calls`
+      const hook = `cd ${directory}; ! cat broken && echo $MUSTER_ADDRESS $MUSTER_ACTIVE $MUSTER_IS_ACTIVE >>$MUSTER_NODE.calls`
       return { balancer: { failover: { hook } } }
     },
   })
@@ -26,7 +26,7 @@ test('the hook learns each holder and the end of the last one, and doctor shows 
   await tier.untilServing()
   // The address may still move at the start.
   const first = await eventually(
-    () => tier.untilHolder(),
+    () => tier.untilActive(),
     ({ name }) => tier.balancers.every(balancer => lastCall(balancer.name)?.includes(` ${name} `)),
   )
   await untilCall(first.name, `${first.name} yes`)
@@ -34,7 +34,7 @@ test('the hook learns each holder and the end of the last one, and doctor shows 
   const broken = join(tier.directory, 'broken')
   writeFileSync(broken, 'the token has expired')
   await tier.kill(first, 'agent', 'TERM')
-  const second = await tier.untilHolder(tier.address, first)
+  const second = await tier.untilActive(tier.address, first)
   const why = await eventually(
     async () => JSON.stringify(await apiRequest(second.agent.socket, 'GET /v1/why')),
     report => report.includes('This balancer holds the address'),

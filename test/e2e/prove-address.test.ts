@@ -22,7 +22,7 @@ test('each balancer is drained, stopped and started again, and no connection bre
   expect(run.output).toMatch(/WebSockets that outlived the limit of 10 s: 1$/m)
 })
 
-test('each kind of fault causes no needless move, and leaves one holder', {
+test('each kind of fault causes no needless move, and leaves one active balancer', {
   tags: 'endurance',
 }, async () => {
   await using tier = Tier.ofAgents()

@@ -10,7 +10,7 @@ import { programPath } from '../../lab/harness/programs.ts'
 import { ask, linesOf } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 
-/** On a busy machine, a holder can miss three advertisements of the default 100 ms. The address would then move by itself. */
+/** On a busy machine, an active balancer can miss three advertisements of the default 100 ms. The address would then move by itself. */
 const failover = { interval: '1s' }
 
 async function echoOf(socket: WebSocket, text: string): Promise<string> {
@@ -22,17 +22,17 @@ async function echoOf(socket: WebSocket, text: string): Promise<string> {
   ])
 }
 
-test('a WebSocket survives a planned move of the address, and the site survives a power cut of the new holder', async () => {
+test('a WebSocket survives a planned move of the address, and the site survives a power cut of the new active balancer', async () => {
   await using tier = await AddressTier.start({ settings: () => ({ balancer: { failover } }) })
   const first = await tier.untilSteady()
   const socket = new WebSocket(tier.site).on('error', () => {})
   await once(socket, 'open')
 
   await tier.askOn(first, 'move-address', '--no-wait')
-  const second = await tier.untilHolder(tier.address, first)
+  const second = await tier.untilActive(tier.address, first)
   await eventually(
-    () => tier.knownHolder(),
-    holder => holder === second.name,
+    () => tier.balancerInArpCache(),
+    active => active === second.name,
   )
   expect(await echoOf(socket, 'after the move')).toBe('after the move')
   expect(await ask(tier.site)).toBe('web-1')
@@ -43,14 +43,14 @@ test('a WebSocket survives a planned move of the address, and the site survives 
     () => ask(tier.site),
     server => server === 'web-1',
   )
-  expect((await tier.holders()).map(holder => holder.name)).toEqual([first.name])
+  expect((await tier.activeBalancers()).map(active => active.name)).toEqual([first.name])
 })
 
-test('VRRP packets of a machine that is not a peer do not silence the holder', {
+test('VRRP packets of a machine that is not a peer do not silence the active balancer', {
   tags: 'long',
 }, async () => {
   await using tier = await AddressTier.start({ settings: () => ({ balancer: { failover } }) })
-  const holder = await tier.untilSteady()
+  const active = await tier.untilSteady()
   const movesBefore = tier.moves.length
   const { host } = tier.servers[0] as Machine
   const path = (name: string) => join(tier.directory, name)
@@ -63,7 +63,7 @@ test('VRRP packets of a machine that is not a peer do not silence the holder', {
       priority 1
       advert_int 0.1
       unicast_peer {
-        ${tier.ip(holder.host)}
+        ${tier.ip(active.host)}
       }
       virtual_ipaddress {
         127.112.0.50/32 dev lo
@@ -73,9 +73,9 @@ test('VRRP packets of a machine that is not a peer do not silence the holder', {
 
   const files = ['-f', path('stranger.conf'), '-p', path('parent.pid'), '-r', path('child.pid')]
   tier.spawn([programPath('keepalived'), '-nP', ...files], {}, host)
-  const log = join(holder.agent.directory, 's/services/keepalived.log')
+  const log = join(active.agent.directory, 's/services/keepalived.log')
   const refused = () => linesOf(log).filter(line => line.includes('not a unicast peer')).length
-  await until(() => refused() >= 60, 'the stranger has sent for six intervals of the holder')
+  await until(() => refused() >= 60, 'the stranger has sent for six intervals of the active balancer')
 
   expect(tier.moves.slice(movesBefore)).toEqual([])
 })

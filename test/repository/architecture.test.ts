@@ -18,7 +18,7 @@ const mayImport: Record<string, readonly string[]> = {
   supervisor: ['docker', 'logs', 'base'],
   pool: ['base'],
   vip: ['supervisor', 'base'],
-  haproxy: ['vip', 'pool', 'base'],
+  haproxy: ['pool', 'base'],
   acme: ['base'],
   journal: ['base'],
   import: ['haproxy', 'supervisor', 'base'],
@@ -28,6 +28,7 @@ const mayImport: Record<string, readonly string[]> = {
   messages: ['vip', 'placement', 'acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
   metrics: ['messages', 'api', 'haproxy', 'supervisor', 'logs', 'codec', 'base'],
   config: [
+    'vip',
     'outbound',
     'logs',
     'placement',

@@ -1,4 +1,4 @@
-/** `muster prove address --faults`: one fault causes at most one move, and leaves one holder. */
+/** `muster prove address --faults`: one fault causes at most one move, and leaves one active balancer. */
 import { messageOf, seededRandom, shuffle, systemClock, systemRandom } from '../../../src/base/index.ts'
 import { print, printJson, printMessage } from '../../../src/cli/output/output.ts'
 import { formatTable, printable } from '../../../src/cli/output/table.ts'
@@ -10,9 +10,9 @@ import { GapMeter } from './gap-meter.ts'
 import { movesText, Stage } from './stage.ts'
 
 const ASK_EVERY_MS = 10
-/** A balancer must be steady for 10 s before it gets the address for being better. */
-const TRUSTED_AFTER_MS = 11_000
-/** The ring has a second to find two holders. */
+/** The longest hold-down of a balancer's health is 10 s. A late move would come within this time. */
+const LATE_MOVE_MS = 11_000
+/** The ring has a second to find two active balancers. */
 const SPLIT_MS = 3000
 
 interface FaultResult {
@@ -26,7 +26,7 @@ interface FaultResult {
 interface SplitResult {
   readonly split: Split
   /** The balancers that had the address. */
-  readonly holders: readonly string[]
+  readonly allActive: readonly string[]
   /** The warning of `muster status`. */
   readonly warning: string
 }
@@ -47,7 +47,7 @@ export async function proveFaults(options: FaultOptions, signal: AbortSignal): P
   shuffle(faults, seededRandom(seed))
   if (faults.length > 0)
     await onNewStage(results, signal, stage => performSeries(stage, faults, results))
-  // `status` names two holders for ten minutes. On new hosts, no earlier fault can be the cause.
+  // `status` names two active balancers for ten minutes. On new hosts, no earlier fault can be the cause.
   for (const split of SPLITS.filter(isChosen))
     await onNewStage(results, signal, stage => performSplit(stage, split, results))
 
@@ -59,7 +59,7 @@ export async function proveFaults(options: FaultOptions, signal: AbortSignal): P
   for (const objection of objections) printMessage(`failed: ${printable(objection)}`)
   if (passed)
     printMessage(
-      `proved: ${faults.length + results.splits.length} faults with seed ${seed}, and one holder after each`,
+      `proved: ${faults.length + results.splits.length} faults with seed ${seed}, and one active balancer after each`,
     )
   return passed
 }
@@ -81,50 +81,35 @@ async function onNewStage(
 async function performSeries(stage: Stage, faults: readonly Fault[], results: Results): Promise<void> {
   const { tier } = stage
   using meter = new GapMeter(tier.site, ASK_EVERY_MS)
-  const steadySinceMs = new Map(tier.balancers.map(balancer => [balancer, systemClock.nowMs()]))
   for (const [index, fault] of faults.entries()) {
     const { name, movesMax, perform } = FAULT_TABLE[fault]
-    const holder = await stage.untilHolder()
-    const title = `${index + 1} ${holder.name}: ${name}`
+    const active = await stage.untilActive()
+    const title = `${index + 1} ${active.name}: ${name}`
     const movesBefore = tier.moves.length
-    if (fault === 'servers') await untilOneIsTrusted(stage, steadySinceMs, holder)
     meter.reset()
     try {
-      await perform(stage, holder, meter)
+      await perform(stage, active, meter)
       await untilAnswering(stage, meter)
       await stage.untilSteady()
-      steadySinceMs.set(holder, systemClock.nowMs())
       await checkArp(stage)
     } catch (cause) {
       throw new Error(`${title}: ${messageOf(cause)}`, { cause })
     }
     const gapMs = Math.round(meter.gapMs())
-    if (index === faults.length - 1) await stage.pause(TRUSTED_AFTER_MS)
+    if (index === faults.length - 1) await stage.pause(LATE_MOVE_MS)
     const moves = tier.moves.slice(movesBefore).map(move => move.to)
-    results.faults.push({ fault, host: holder.name, moves, gapMs })
+    results.faults.push({ fault, host: active.name, moves, gapMs })
     printMessage(`${title}; ${movesText(moves)}; gap ${gapMs} ms`)
     if (moves.length > movesMax)
       results.objections.push(`${title}: ${moves.length} moves; ${movesText(moves)}`)
   }
 }
 
-/** Without this, the gap would depend on the faults before. */
-async function untilOneIsTrusted(
-  stage: Stage,
-  steadySinceMs: ReadonlyMap<Machine, number>,
-  holder: Machine,
-): Promise<void> {
-  const times = [...steadySinceMs].flatMap(([balancer, sinceMs]) =>
-    balancer === holder ? [] : [sinceMs],
-  )
-  await stage.pause(Math.max(0, Math.min(...times) + TRUSTED_AFTER_MS - systemClock.nowMs()))
-}
-
 async function performSplit(stage: Stage, split: Split, results: Results): Promise<void> {
   const { tier } = stage
   const { name, begin, end } = SPLIT_TABLE[split]
   using meter = new GapMeter(tier.site, ASK_EVERY_MS)
-  const first = await stage.untilHolder()
+  const first = await stage.untilActive()
   const movesBefore = tier.moves.length
   try {
     await begin(stage, first)
@@ -132,46 +117,46 @@ async function performSplit(stage: Stage, split: Split, results: Results): Promi
       tier.moves.length > movesBefore ? undefined : 'no second balancer has taken the address',
     )
     await stage.pause(SPLIT_MS)
-    const holders = [
+    const allActive = [
       ...new Set([first.name, ...tier.moves.slice(movesBefore).map(move => move.to)]),
     ].sort()
     await end(stage, first)
     const last = await stage.untilSteady()
     await untilAnswering(stage, meter)
     await checkArp(stage)
-    const warning = await untilNamed(stage, last, holders)
-    results.splits.push({ split, holders, warning })
+    const warning = await untilNamed(stage, last, allActive)
+    results.splits.push({ split, allActive, warning })
     printMessage(
-      `${name}: ${holders.join(' and ')} had the address. Now only ${last.name} has it, and status says: ${printable(warning)}`,
+      `${name}: ${allActive.join(' and ')} had the address. Now only ${last.name} has it, and status says: ${printable(warning)}`,
     )
   } catch (cause) {
     throw new Error(`${name}: ${messageOf(cause)}`, { cause })
   }
 }
 
-/** Waits until a balancer's status warns of two holders, and names at least two of them. @returns the warning */
+/** Waits until a balancer's status warns of two active balancers, and names at least two of them. @returns the warning */
 async function untilNamed(
   stage: Stage,
   { name, agent }: Machine,
-  holders: readonly string[],
+  allActive: readonly string[],
 ): Promise<string> {
   let warning = ''
   await stage.untilNo(async () => {
     const { findings = [] } = await agent.status()
-    warning = findings.find(({ code }) => code === 'vip-two-holders')?.sentence ?? ''
-    const named = holders.filter(holder => warning.includes(holder))
-    return named.length >= 2 ? undefined : `the status of ${name} does not name two holders`
+    warning = findings.find(({ code }) => code === 'vip-two-active')?.sentence ?? ''
+    const named = allActive.filter(active => warning.includes(active))
+    return named.length >= 2 ? undefined : `the status of ${name} does not name two active balancers`
   })
   return warning
 }
 
-/** @throws unless the holder, and nobody else, answers a client's ARP request */
+/** @throws unless the active balancer, and nobody else, answers a client's ARP request */
 async function checkArp(stage: Stage): Promise<void> {
   const answering = (await stage.tier.arping()).join(' and ')
-  const holder = await stage.untilHolder()
-  if (answering !== holder.name)
+  const active = await stage.untilActive()
+  if (answering !== active.name)
     throw new Error(
-      `${holder.name} has the address, but arping is answered by ${answering || 'nobody'}`,
+      `${active.name} has the address, but arping is answered by ${answering || 'nobody'}`,
     )
 }
 

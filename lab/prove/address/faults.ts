@@ -1,4 +1,4 @@
-/** The faults of `muster prove address --faults`. Each hits the holder of the address, and is repaired afterwards. */
+/** The faults of `muster prove address --faults`. Each hits the active balancer of the address, and is repaired afterwards. */
 import { systemClock } from '../../../src/base/index.ts'
 import type { Victim } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
@@ -13,27 +13,27 @@ export interface FaultRow {
   readonly name: string
   readonly movesMax: number
   /** Causes the fault, waits until the site answers again, and repairs what does not repair itself. */
-  readonly perform: (stage: Stage, holder: Machine, meter: GapMeter) => Promise<void>
+  readonly perform: (stage: Stage, active: Machine, meter: GapMeter) => Promise<void>
 }
 
 export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
   'power-cut': {
     name: 'power cut',
     movesMax: 1,
-    async perform(stage, holder, meter) {
-      await stage.tier.cutPower(holder)
-      await untilReplaced(stage, holder, meter)
-      await stage.step(`${holder.name} boots`, stage.tier.boot(holder))
+    async perform(stage, active, meter) {
+      await stage.tier.cutPower(active)
+      await untilReplaced(stage, active, meter)
+      await stage.step(`${active.name} boots`, stage.tier.boot(active))
     },
   },
   haproxy: killing('haproxy', 'HAProxy killed', 1),
   agent: {
     name: 'agent killed',
     movesMax: 1,
-    async perform(stage, holder) {
-      await stage.tier.kill(holder, 'agent')
+    async perform(stage, active) {
+      await stage.tier.kill(active, 'agent')
       await stage.pause(AGENT_AWAY_MS)
-      holder.agent = stage.tier.startAgain(holder.name, holder.host)
+      active.agent = stage.tier.startAgain(active.name, active.host)
     },
   },
   keepalived: killing('keepalived', 'keepalived killed', 1),
@@ -43,9 +43,9 @@ export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
   servers: {
     name: 'all servers unreachable',
     movesMax: 1,
-    async perform(stage, holder, meter) {
-      await stage.tier.cutServers(holder)
-      await untilReplaced(stage, holder, meter)
+    async perform(stage, active, meter) {
+      await stage.tier.cutServers(active)
+      await untilReplaced(stage, active, meter)
       await stage.tier.heal()
     },
   },
@@ -53,15 +53,15 @@ export const FAULT_TABLE: Readonly<Record<Fault, FaultRow>> = {
 
 export interface SplitRow {
   readonly name: string
-  readonly begin: (stage: Stage, holder: Machine) => Promise<void>
-  readonly end: (stage: Stage, holder: Machine) => Promise<void>
+  readonly begin: (stage: Stage, active: Machine) => Promise<void>
+  readonly end: (stage: Stage, active: Machine) => Promise<void>
 }
 
 export const SPLIT_TABLE: Readonly<Record<Split, SplitRow>> = {
   freeze: {
-    name: 'the holder freezes',
-    begin: ({ tier }, holder) => tier.freeze(holder),
-    end: ({ tier }, holder) => tier.thaw(holder),
+    name: 'the active balancer freezes',
+    begin: ({ tier }, active) => tier.freeze(active),
+    end: ({ tier }, active) => tier.thaw(active),
   },
   'vrrp-cut': {
     name: 'no VRRP between the balancers',
@@ -77,11 +77,11 @@ export const SPLIT_TABLE: Readonly<Record<Split, SplitRow>> = {
 
 /** The supervisor, or keepalived's parent, starts the victim again. */
 function killing(victim: Victim, name: string, movesMax: number): FaultRow {
-  async function perform(stage: Stage, holder: Machine): Promise<void> {
+  async function perform(stage: Stage, active: Machine): Promise<void> {
     const { tier } = stage
-    const working = () => tier.pidsOf(holder, victim === 'haproxy' ? victim : 'keepalived-child')
+    const working = () => tier.pidsOf(active, victim === 'haproxy' ? victim : 'keepalived-child')
     const before = working()
-    await tier.kill(holder, victim)
+    await tier.kill(active, victim)
     await stage.untilNo(() =>
       working().some(pid => !before.includes(pid)) ? undefined : `${victim} does not run again`,
     )
@@ -89,8 +89,8 @@ function killing(victim: Victim, name: string, movesMax: number): FaultRow {
   return { name, movesMax, perform }
 }
 
-async function untilReplaced(stage: Stage, holder: Machine, meter: GapMeter): Promise<void> {
-  await stage.untilHolder(holder)
+async function untilReplaced(stage: Stage, active: Machine, meter: GapMeter): Promise<void> {
+  await stage.untilActive(active)
   await untilAnswering(stage, meter)
 }
 

@@ -94,10 +94,10 @@ async function performAll(
       results.push({ name, followedMs: undefined })
       await act.perform()
       const followedMs = clock.nowMs() - startedAtMs
-      const holders = tier.moves.slice(movesBefore).map(move => move.to)
-      const moved = movesText(holders)
+      const allActive = tier.moves.slice(movesBefore).map(move => move.to)
+      const moved = movesText(allActive)
       printMessage(`${name}: ${moved}; done after ${(followedMs / 1000).toFixed(1)} s`)
-      const problem = holders.length > act.moves ? `${moved}, which is more than planned` : undefined
+      const problem = allActive.length > act.moves ? `${moved}, which is more than planned` : undefined
       results[results.length - 1] = { name, followedMs, problem }
     }
   } catch (failure) {
@@ -119,32 +119,32 @@ class Operator {
     this.#transfers = transfers
   }
 
-  /** Looks for the holder before each act, so the act before must have ended. */
+  /** Looks for the active balancer before each act, so the act before must have ended. */
   async *acts(rounds: number): AsyncGenerator<Act> {
     const stage = this.#stage
     for (let round = 0; round < rounds; round++) {
       for (const balancer of stage.tier.balancers) {
-        if ((await stage.untilHolder()) !== balancer) yield this.#moveTo(balancer, round % 2 === 0)
+        if ((await stage.untilActive()) !== balancer) yield this.#moveTo(balancer, round % 2 === 0)
         yield* this.#maintain(balancer)
       }
       for (const way of ['SIGTERM', 'muster leave'] as const) {
-        const holder = await stage.untilHolder()
-        yield { name: `${way} on ${holder.name}`, moves: 1, perform: () => this.#stop(holder, way) }
-        yield this.#boot(holder)
+        const active = await stage.untilActive()
+        yield { name: `${way} on ${active.name}`, moves: 1, perform: () => this.#stop(active, way) }
+        yield this.#boot(active)
       }
     }
-    const holder = await stage.untilHolder()
-    const name = `SIGTERM on ${holder.name}, with an endless WebSocket`
-    yield { name, moves: 1, perform: () => this.#stopAtLimit(holder) }
+    const active = await stage.untilActive()
+    const name = `SIGTERM on ${active.name}, with an endless WebSocket`
+    yield { name, moves: 1, perform: () => this.#stopAtLimit(active) }
   }
 
-  /** @param isPatient false: the next move comes while the old holder still has connections */
+  /** @param isPatient false: the drain comes while the former active balancer still has connections, and must wait for them */
   #moveTo(balancer: Machine, isPatient: boolean): Act {
     const args = ['move-address', balancer.name, ...(isPatient ? [] : ['--no-wait'])]
     const perform = async () => {
-      const former = await this.#stage.untilHolder()
+      const former = await this.#stage.untilActive()
       await this.#stage.ask(balancer, ...args)
-      await this.#stage.untilHolder(former)
+      await this.#stage.untilActive(former)
     }
     return { name: `muster ${args.join(' ')}`, moves: 1, perform }
   }
@@ -154,7 +154,7 @@ class Operator {
     const { name } = balancer
     const drain = async () => {
       await stage.ask(balancer, 'drain', name)
-      await stage.untilHolder(balancer)
+      await stage.untilActive(balancer)
     }
     const reboot = async () => {
       await this.#stop(balancer, 'SIGTERM')
@@ -183,13 +183,13 @@ class Operator {
     else await stage.ask(balancer, 'leave')
     await stage.step(`the agent of ${balancer.name} ends`, balancer.agent.process.exited)
     await stage.tier.cutPower(balancer)
-    await stage.untilHolder()
+    await stage.untilActive()
   }
 
-  async #stopAtLimit(holder: Machine): Promise<void> {
+  async #stopAtLimit(active: Machine): Promise<void> {
     const { broken } = await this.#stage.step('a WebSocket opens', this.#transfers.openEndless())
     const stoppedAtMs = clock.nowMs()
-    await this.#stop(holder, 'SIGTERM')
+    await this.#stop(active, 'SIGTERM')
     const livedMs =
       (await this.#stage.step('the client learns that its WebSocket has ended', broken)) - stoppedAtMs
     if (livedMs < DRAIN_MS - ECHO_SLACK_MS)

@@ -77,20 +77,20 @@ export class Stage implements AsyncDisposable {
   }
 
   /** Waits until exactly one balancer has the address, as the kernels say. @param former must not be that balancer */
-  async untilHolder(former?: Machine): Promise<Machine> {
-    let holders: Machine[] = []
+  async untilActive(former?: Machine): Promise<Machine> {
+    let allActive: Machine[] = []
     await this.untilNo(async () => {
-      holders = await this.tier.holders()
-      if (holders.length === 1 && holders[0] !== former) return undefined
-      return `the address is on ${holders.map(({ name }) => name).join(' and ') || 'no balancer'}`
+      allActive = await this.tier.activeBalancers()
+      if (allActive.length === 1 && allActive[0] !== former) return undefined
+      return `the address is on ${allActive.map(({ name }) => name).join(' and ') || 'no balancer'}`
     })
-    return holders[0] as Machine
+    return allActive[0] as Machine
   }
 
-  /** Waits until each balancer could take the address. @returns the holder */
+  /** Waits until each balancer could take the address. @returns the active balancer */
   async untilSteady(): Promise<Machine> {
     await this.untilNo(() => this.tier.unsteadiness())
-    return await this.untilHolder()
+    return await this.untilActive()
   }
 }
 

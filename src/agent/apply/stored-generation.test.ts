@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { balancer } from '../../haproxy/config/schema.ts'
+import { balancerSchema } from '../../config/index.ts'
 import { decodeGeneration, digestOf, encodeGeneration } from './stored-generation.ts'
 
 function generationWith(pool: object) {
   const source = { pools: { api: pool } }
-  const settings = { ...balancer.parse(source), config: '/var/lib/muster/haproxy.cfg', source }
+  const settings = { ...balancerSchema.parse(source), config: '/var/lib/muster/haproxy.cfg', source }
   return {
     number: 3,
     atMs: 1_766_000_000_000,

@@ -3,7 +3,7 @@
  * it, so a newer version of Muster adds its own defaults.
  */
 import { createHash } from 'node:crypto'
-import { balancer } from '../../haproxy/config/schema.ts'
+import { balancerSchema } from '../../config/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 
 /** A configuration of the balancer that is or was in force. */
@@ -49,7 +49,7 @@ export function decodeGeneration(text: string): Generation | undefined {
   const { checksum, ...stored } = (JSON.parse(text) ?? {}) as Stored
   if (checksum !== hashOf(stored)) return undefined
   const { source, config, ...generation } = stored
-  const { data } = balancer.safeParse(source)
+  const { data } = balancerSchema.safeParse(source)
   if (data === undefined) return undefined
   const settings = { ...data, config, source }
   return { ...generation, settings, digest: digestOf({ settings, template: generation.template }) }

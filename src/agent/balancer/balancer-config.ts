@@ -31,6 +31,7 @@ export function balancerConfigOf(
     ...settings,
     acme: { certificates, accountMap: files.accountMap },
     template: isBuiltIn ? nameOrPath : { path: nameOrPath, source: templateText },
+    sharesAddress: settings.address.length > 0,
     dashboardHost: dashboard.host,
     configPath,
     runDir: run_dir,

@@ -1,6 +1,5 @@
 import { withoutSecrets } from '../../base/index.ts'
-import { balancer } from '../../haproxy/config/schema.ts'
-import type { AgentConfig } from '../../config/index.ts'
+import { type AgentConfig, balancerSchema } from '../../config/index.ts'
 import { balancerConfigOf } from './balancer-config.ts'
 
 /** Returns the text of a template that the setting `balancer.template` can name. */
@@ -15,7 +14,7 @@ export async function builtInTemplate(name: 'slots' | 'named'): Promise<string> 
  */
 export async function templateValues(config: AgentConfig): Promise<unknown> {
   const { exampleData, findWorkerUser } = await import('../../haproxy/index.ts')
-  const settings = config.balancer ?? { ...balancer.parse({}), config: '', source: {} }
+  const settings = config.balancer ?? { ...balancerSchema.parse({}), config: '', source: {} }
   const own = balancerConfigOf(config, { settings }, config.cluster.bind.ip)
   return withoutSecrets(exampleData({ ...own, workerUser: await findWorkerUser() }))
 }

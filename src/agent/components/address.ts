@@ -1,19 +1,40 @@
 import { join } from 'node:path'
 import { componentLog, MusterError, messageOf } from '../../base/index.ts'
-import { isBalancer } from '../../cluster/index.ts'
+import { type Call, isBalancer } from '../../cluster/index.ts'
+import { flag, row, text, validated } from '../../codec/index.ts'
 import { type AddressMessage, toSentence } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import {
   type AddressProblem,
-  type Health,
+  GOSSIP_CLAIM_EVERY_MS,
+  type HealthFacts,
   releaseLeftovers,
   type SharedAddresses,
   Sharing,
 } from '../../vip/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { AddressesWithRivals } from '../balancer/rival-holders.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import type { NodeContext } from './context.ts'
+
+/** A balancer answers within 250 ms. After this time, the question is repeated on a new connection. */
+const REPORT_MS_MAX = 1_500
+
+interface Claim {
+  readonly balancer: string
+  readonly ips: readonly string[]
+}
+
+/** An active balancer tells the silent ones its addresses. The query has no answer, because none could pass the cut. */
+const CLAIM_CALL: Call<Claim, boolean> = {
+  name: 'address-claim',
+  request: row<Claim>({ balancer: text(128), ips: validated(isTexts) }),
+  answer: flag,
+  timeoutMs: GOSSIP_CLAIM_EVERY_MS,
+}
+
+function isTexts(json: unknown): json is readonly string[] {
+  return Array.isArray(json) && json.every(item => typeof item === 'string')
+}
 
 /**
  * Lets this balancer share the addresses of `balancer.address` with the other balancers.
@@ -24,7 +45,7 @@ export async function shareAddresses(
   balancing: Balancing | undefined,
   stickTables: StickTables | undefined,
 ): Promise<SharedAddresses | undefined> {
-  const { config, clock, serf, supervisor, scope, components } = node
+  const { config, clock, serf, peers, supervisor, scope, components } = node
   const directory = join(config.run_dir, 'vip')
   if (balancing === undefined) {
     await releaseLeftovers(directory, { clock, supervisor, haproxySocket: '' })
@@ -46,9 +67,10 @@ export async function shareAddresses(
       haproxySocket: sockets.master, // a template may lack the other one
       ring: {
         balancers: () => balancerStatesOf(serf),
-        ask: (name, since, signal) =>
-          node.peers.ask(name, 'GET /v1/address-report', { since }, { timeoutMs: 1_500, signal }),
         isJoining,
+        ask: (other, since, signal) =>
+          peers.ask(other, 'GET /v1/address-report', { since }, { signal, timeoutMs: REPORT_MS_MAX }),
+        gossip: ({ to, ips }) => void peers.askNodes(CLAIM_CALL, to, { balancer: node.node, ips }),
       },
       settings: () => balancing.settings(),
       health: () => healthOf(node, balancing, isJoining()),
@@ -62,9 +84,10 @@ export async function shareAddresses(
   scope.defer(balancing.onSettings(sharing.wake))
   scope.defer(balancing.drains.onChange(sharing.wake))
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && sharing.wake()))
-  const shown = scope.use(new AddressesWithRivals(sharing, node))
-  scope.defer(sharing.onPass(() => shown.tellSilentBalancers()))
-  logChanges(sharing, shown, node)
+  scope.defer(
+    peers.answer(CLAIM_CALL, ({ balancer, ips }) => void sharing.takeGossipClaim(balancer, ips)),
+  )
+  logChanges(sharing, node)
   components.add({
     api: { 'GET /v1/address-report': ({ since }) => sharing.report(since) },
     prepareToLeave: patience => sharing.handOver(patience),
@@ -74,7 +97,7 @@ export async function shareAddresses(
     },
     stop: how => (how === 'stop' ? sharing.stop() : undefined),
   })
-  return shown
+  return sharing
 }
 
 const CONNECTIONS_BREAK =
@@ -95,7 +118,7 @@ function healthOf(
   { node, serf, supervisor }: NodeContext,
   balancing: Balancing,
   isJoining: boolean,
-): Health {
+): HealthFacts {
   const { haproxy, pools } = balancing.balancer.status()
   const isRunning = supervisor
     .services()
@@ -127,12 +150,8 @@ async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Prom
   }
 }
 
-/** Logs each move, and each problem when it begins. The journal gets all that changes the holders. */
-function logChanges(
-  sharing: Sharing,
-  shown: SharedAddresses,
-  { log: agentLog, journal, scope }: NodeContext,
-): void {
+/** Logs each move, and each problem when it begins. The journal gets all that changes the active balancers. */
+function logChanges(sharing: Sharing, { log: agentLog, journal, scope }: NodeContext): void {
   const log = componentLog(agentLog, 'address')
   const record = (why: AddressMessage & { readonly ip: string }) =>
     journal.append({ kind: 'address', address: why.ip, what: toSentence(why), why })
@@ -146,18 +165,18 @@ function logChanges(
   )
   scope.defer(
     sharing.onPass(() => {
-      const problems = new Map(shown.problems().map(problem => [keyOf(problem), problem]))
+      const problems = new Map(sharing.problems().map(problem => [keyOf(problem), problem]))
       for (const [key, problem] of problems) {
         if (logged.has(key)) continue
         log.warn({}, toSentence(problem))
-        if (problem.code === 'vip-two-holders' || problem.code === 'vip-no-holder') record(problem)
+        if (problem.code === 'vip-two-active' || problem.code === 'vip-none-active') record(problem)
       }
       logged = new Set(problems.keys())
     }),
   )
 }
 
-/** The end of two holders is news. The time since then is not. */
+/** The end of two active balancers is news. The time since then is not. */
 function keyOf(problem: AddressProblem): string {
   return JSON.stringify('agoMs' in problem ? { ...problem, agoMs: Math.sign(problem.agoMs) } : problem)
 }

@@ -3,7 +3,7 @@ import type { SharedAddresses } from '../../vip/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
-/** Calls `balancer.failover.hook` when a shared address has a new holder. */
+/** Calls `balancer.failover.hook` when a shared address has a new active balancer. */
 export async function callFailoverHook(
   { clock, log, node, scope, components }: NodeContext,
   parts: { balancing: Balancing | undefined; addresses: SharedAddresses | undefined },

@@ -4,12 +4,12 @@ import { boolean, type Infer, integer, number, text, texts } from './common.ts'
 export const AddressBalancer = z
   .object({
     name: text,
-    role: text.describe('`holder`, `taking`, `backup`, `listening` or `fault`.'),
-    usefulness: text.describe(
+    role: text.describe('`active`, `taking`, `backup`, `listening` or `fault`.'),
+    health: text.describe(
       'The best first: `ready`, `alone`, `some-pools-empty`, `all-pools-empty`, `unresponsive`, `drained`, `leaving`, `down`.',
     ),
     isSilent: boolean.describe('True if its agent does not answer. The other fields may be outdated.'),
-    isDraining: boolean.describe('True if it has held the address, and may still have connections.'),
+    isDraining: boolean.describe('True if it was active, and may still have connections.'),
     connections: integer.optional().describe('The number of those. Absent: not counted yet.'),
     oldestMs: number.optional().describe('The age of the oldest of those connections.'),
     obstacle: text
@@ -22,8 +22,10 @@ export type AddressBalancer = Infer<typeof AddressBalancer>
 export const AddressReport = z
   .object({
     ip: text,
-    holders: texts.describe('The balancers that have the address now. Normally one.'),
-    movingTo: text.optional().describe('The balancer to which the holder hands the address over now.'),
+    active: texts.describe('The balancers that have the address now. Normally one.'),
+    movingTo: text
+      .optional()
+      .describe('The balancer to which the active balancer hands the address over now.'),
     balancers: z.array(AddressBalancer),
   })
   .describe('An address that balancers share.')
@@ -36,12 +38,15 @@ export const AddressMoved = z.object({
   ip: text,
   from: text,
   to: text.describe('The same as `from` if that balancer was asked for. Then nothing has changed.'),
+  waitsFor: text
+    .optional()
+    .describe('Only in a dry run: the balancer whose connections from the last move must end first.'),
 })
 export type AddressMoved = Infer<typeof AddressMoved>
 
 export const PeerAddressReport = z
-  .looseObject({ node: text, version: integer.describe('Changes with the report.') })
+  .looseObject({ node: text, version: integer.describe('The version changes with the report.') })
   .describe(
-    "A balancer's usefulness, and its part in each shared address. Only other balancers read the further fields.",
+    "A balancer's health, and its part in each shared address. Only other balancers read the further fields.",
   )
 export type PeerAddressReport = Infer<typeof PeerAddressReport>

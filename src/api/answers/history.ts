@@ -118,7 +118,7 @@ export const AddressRecord = record('address', {
   address: text,
   what: text.describe('The event as a text, for example `10.0.0.50 has moved from lb-1 to lb-2`.'),
   why: Why.describe('For a move: the code `vip-moved`, with `from`, `to` and `cause`.'),
-}).describe('A shared address has a new holder, more than one, or none.')
+}).describe('A shared address has a new active balancer, more than one, or none.')
 
 export const HistoryRecord = z
   .discriminatedUnion('kind', [

@@ -48,12 +48,12 @@ export type ReportBalancer = Infer<typeof ReportBalancer>
 export const ReportAddress = z
   .object({
     ip: text,
-    holders: texts,
+    active: texts,
     moves: integer.describe("The number of its moves since this agent's start."),
     balancers: z.array(
       z.object({
         name: text,
-        role: text.describe('As in `GET /v1/addresses`, or `former holder` or `unknown`.'),
+        role: text.describe('As in `GET /v1/addresses`, or `former active` or `unknown`.'),
         note: text.describe('For example `ready; still has 14 connections, oldest 3 m`.'),
         needsLook: boolean.describe(
           'True if it could not serve the address well, and nobody wanted that.',

@@ -17,9 +17,9 @@ export async function printConnections(
   const print = async () => {
     // The request fails when the agent has left.
     const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
-    const lines = (list?.addresses ?? []).flatMap(({ ip, holders, balancers }) => {
+    const lines = (list?.addresses ?? []).flatMap(({ ip, active, balancers }) => {
       const own = balancers.find(({ name }) => name === node)
-      if (holders.includes(node)) return [`${node} still holds ${ip}`]
+      if (active.includes(node)) return [`${node} still holds ${ip}`]
       return own?.isDraining && own.connections !== 0 ? [`${node} ${connectionsText(own)} (${ip})`] : []
     })
     const text = lines.map(printable).join('\n')

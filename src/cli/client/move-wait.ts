@@ -4,10 +4,10 @@ import { connectionsText } from '../../messages/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 
-/** How far a move is. `returned`: the old holder has the address again. */
+/** How far a move is. `returned`: the former active balancer has the address again. */
 export interface MoveProgress extends AddressMoved {
   readonly state: 'done' | 'waiting' | 'returned'
-  /** The connections that the old holder still has. Undefined: not known. */
+  /** The connections that the former active balancer still has. Undefined: not known. */
   readonly connections?: number | undefined
   /** The state as a sentence. */
   readonly text: string
@@ -18,7 +18,8 @@ const POLL_MS = 250
 const PRINT_MS = 2_000
 
 /**
- * Prints the progress until the old holders have no connections, the time is up, or `signal` is aborted.
+ * Prints the progress until the former active balancers have no connections, the time is up, or `signal` is aborted.
+ * @param asked the balancer of each move that is asked. `from` knows its connections first, and `to` decides the next move
  * @returns the last progress of each move
  */
 export async function waitForMoves(
@@ -26,13 +27,16 @@ export async function waitForMoves(
   moves: readonly AddressMoved[],
   waitMs: number,
   signal: AbortSignal,
+  asked: 'from' | 'to' = 'from',
 ): Promise<MoveProgress[]> {
   let printAtMs = systemClock.nowMs() + POLL_MS
   let printed = ''
-  let all = await Promise.all(moves.map(move => progressOf(socket, move, signal)))
+  let all = await Promise.all(moves.map(move => progressOf(socket, move, move[asked], signal)))
   const haveEnded = async () => {
     const next = await Promise.all(
-      all.map(async move => (move.state === 'waiting' ? progressOf(socket, move, signal) : move)),
+      all.map(async move =>
+        move.state === 'waiting' ? progressOf(socket, move, move[asked], signal) : move,
+      ),
     )
     if (signal.aborted) return true
     all = next
@@ -49,28 +53,31 @@ export async function waitForMoves(
   return all
 }
 
-/** Asks the old holder, because it knows its connections first. */
 async function progressOf(
   socket: string,
   { ip, from, to }: AddressMoved,
+  node: string,
   signal: AbortSignal,
 ): Promise<MoveProgress> {
   const progress = (state: MoveProgress['state'], text: string, connections?: number) =>
     ({ ip, from, to, state, connections, text }) satisfies MoveProgress
   try {
-    const { addresses } = await apiRequest(socket, 'GET /v1/addresses', { node: from }, signal)
+    const { addresses } = await apiRequest(socket, 'GET /v1/addresses', { node }, signal)
     const address = addresses.find(shared => shared.ip === ip)
     const old = address?.balancers.find(({ name }) => name === from)
     if (address === undefined || old === undefined)
       return progress('waiting', `${from} does not tell its connections to ${ip}`)
-    if (address.holders.includes(from))
-      return address.holders.length === 1 && address.movingTo === undefined
+    if (address.active.includes(from))
+      return address.active.length === 1 && address.movingTo === undefined
         ? progress('returned', `${from} holds ${ip} again; to see why: muster history ${ip}`)
         : progress('waiting', `${from} still holds ${ip}, too`)
     return old.isDraining && old.connections !== 0
       ? progress('waiting', `${from} ${connectionsText(old)} (${ip})`, old.connections)
       : progress('done', `${from} has no connection to ${ip} left`, 0)
   } catch (failure) {
-    return progress('waiting', `cannot ask ${from} for its connections: ${messageOf(failure)}`)
+    return progress(
+      'waiting',
+      `cannot ask ${node} for the connections of ${from}: ${messageOf(failure)}`,
+    )
   }
 }

@@ -14,7 +14,7 @@ import { balancerCommand, nextCommand } from '../init/next-command.ts'
 import { DEFAULTS, defaultPort, type InitOptions, parseScale } from '../init/options.ts'
 import type { Setup } from '../init/plan.ts'
 import { READY_OPTIONS } from '../init/sentences.ts'
-import { waitForHolders, waitForStart } from '../init/start.ts'
+import { waitForActive, waitForStart } from '../init/start.ts'
 import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { EXIT } from '../output/exit.ts'
 import { scaleTextWithWarnings } from '../output/scale-text.ts'
@@ -112,7 +112,7 @@ async function runInit(typed: TypedOptions): Promise<void> {
       'stopped and disabled haproxy.service: it had no frontend, and balancers of Muster have their own HAProxy',
     )
   const isBroken = isStarted && !(await reportStart(setup))
-  const isHeld = !isStarted || setup.address.length === 0 || (await reportHolders())
+  const isHeld = !isStarted || setup.address.length === 0 || (await reportActive())
   const hasHttps =
     isStarted && isHeld && setup.domain.length > 0 && (await waitForCertificates(socketOf({})))
   if (setup.balancer && isHeld)
@@ -185,9 +185,9 @@ async function reportStart({ run, scale, hasBalancer }: Setup): Promise<boolean>
   return isReady
 }
 
-/** @returns false if a shared address has no holder */
-async function reportHolders(): Promise<boolean> {
-  const problems = await waitForHolders(socketOf({}))
+/** @returns false if a shared address has no active balancer */
+async function reportActive(): Promise<boolean> {
+  const problems = await waitForActive(socketOf({}))
   for (const problem of problems) printMessage(printable(problem))
   if (problems.length > 0) process.exitCode = EXIT.failed
   return problems.length === 0

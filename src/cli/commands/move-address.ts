@@ -19,15 +19,19 @@ import { UsageError } from '../output/usage-error.ts'
 export const command: CommandSpec = {
   options: [
     option('--address <IP>', 'only this shared address'),
-    option('--yes', 'move even if connections break, or the other balancer is less useful'),
-    option('--timeout <DURATION>', "how long to wait for the old holder's connections (default: 60s)"),
+    option('--yes', 'move even if connections break, or the other balancer is less healthy'),
+    option(
+      '--timeout <DURATION>',
+      "how long to wait for the former active balancer's connections (default: 60s)",
+    ),
     option('--no-wait', 'do not wait for them'),
     option('--reason <TEXT>', 'the reason, for the journal'),
   ],
   notes:
-    'Without TO, the most useful other balancer gets the address. Of several addresses, all go to TO; ' +
+    'Without TO, the healthiest other balancer gets the address. Of several addresses, all go to TO; ' +
     'without TO, those move that this balancer holds. ' +
-    'Exit status 0: the old holder has no connection left. 4: refused. 5: timed out; the connections stay.',
+    'A move to a third balancer first waits for the connections of the last move. ' +
+    'Exit status 0: the former active balancer has no connection left. 4: refused. 5: timed out; the connections stay.',
   examples: ['muster move-address', 'muster move-address lb-2 --address 10.0.0.50 --timeout 10m'],
   connection: 'api',
   run: (options, [to]) => runMove(options as MoveOptions, to),
@@ -44,7 +48,7 @@ interface MoveOptions extends ApiOptions {
 /** The setting `balancer.failover.drain` has the same default. */
 const TIMEOUT_DEFAULT = '60s'
 
-/** Moves the addresses, and waits for the connections of their old holders. */
+/** Moves the addresses, and waits for the connections of their former active balancers. */
 export async function runMove(options: MoveOptions, to: string | undefined): Promise<void> {
   const socket = socketOf(options)
   const { reason } = reasonParams(options)
@@ -55,18 +59,25 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
   const chosen = await chooseAddresses(addresses, options, to)
   const requests = chosen.map(address => ({
-    node: holderOf(address, to),
+    node: activeOf(address, to),
     address: address.ip,
     to,
     yes: options.yes,
     reason,
     user: userName(),
   }))
-  // If one of several moves would be refused, none begins.
-  for (const request of requests.length > 1 ? requests : [])
-    await apiRequest(socket, 'POST /v1/move-address', { ...request, 'dry-run': true })
   const say = (text: string) => formatOf(options) === 'text' && printMessage(printable(text))
   const signal = interruptSignal()
+  // If one of several moves would be refused, none begins.
+  const runningMoves: AddressMoved[] = []
+  for (const request of requests) {
+    const planned = await apiRequest(socket, 'POST /v1/move-address', { ...request, 'dry-run': true })
+    const { ip, from, waitsFor } = planned
+    if (waitsFor !== undefined) runningMoves.push({ ip, from: waitsFor, to: from })
+  }
+  for (const { ip, from } of options.wait ? runningMoves : [])
+    say(`the last move of ${ip} has not ended; waiting for the connections of ${from}`)
+  if (options.wait) await waitForMoves(socket, runningMoves, waitMs, signal, 'to')
   const moves: AddressMoved[] = []
   for (const request of requests) {
     if (signal.aborted) break
@@ -106,24 +117,24 @@ async function chooseAddresses(
   }
   if (to !== undefined || all.length === 1) return all
   const { node } = await apiRequest(socketOf(options), 'GET /v1/status')
-  const held = all.filter(({ holders }) => holders.includes(node))
+  const held = all.filter(({ active }) => active.includes(node))
   if (held.length > 0) return held
   throw new UsageError(`${node} holds none of ${known}; name one with --address, or name a balancer`)
 }
 
-/** @throws RefusedError unless the address has one holder, NotFoundError if `to` does not share it */
-function holderOf({ ip, holders, balancers }: AddressReport, to: string | undefined): string {
+/** @throws RefusedError unless the address has one active balancer, NotFoundError if `to` does not share it */
+function activeOf({ ip, active, balancers }: AddressReport, to: string | undefined): string {
   const names = balancers.map(({ name }) => name)
   if (to !== undefined && !names.includes(to))
     throw new NotFoundError(
       `nothing has moved: ${to} is not among the balancers that share ${ip}: ${names.join(', ')}`,
     )
-  const [holder] = holders
-  if (holder !== undefined && holders.length === 1) return holder
+  const [first] = active
+  if (first !== undefined && active.length === 1) return first
   const problem = toSentence(
-    holder === undefined
-      ? { code: 'vip-no-holder', ip }
-      : { code: 'vip-two-holders', ip, holders, agoMs: 0 },
+    first === undefined
+      ? { code: 'vip-none-active', ip }
+      : { code: 'vip-two-active', ip, active, agoMs: 0 },
   )
   throw new RefusedError(`nothing has moved: ${problem}`)
 }

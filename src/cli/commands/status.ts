@@ -103,7 +103,7 @@ export function statusText(status: AgentStatus): string {
 
 function addressTable(addresses: readonly AddressReport[]): string {
   const rows = addresses.flatMap(address => [
-    ...(address.holders.length === 0 ? [[address.ip, '-', 'NO HOLDER', '']] : []),
+    ...(address.active.length === 0 ? [[address.ip, '-', 'NONE ACTIVE', '']] : []),
     ...address.balancers.map(balancer => [
       address.ip,
       balancer.name,

@@ -8,8 +8,8 @@ export class StartTimeoutError extends MusterError {
 }
 
 const WAIT_MS_MAX = 60_000
-/** A first balancer listens for other holders before it takes an address. */
-const HOLDER_MS_MAX = 30_000
+/** A first balancer listens for other active balancers before it takes an address. */
+const ACTIVE_MS_MAX = 30_000
 const POLL_MS = 200
 
 /**
@@ -33,18 +33,18 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
 }
 
 /**
- * Waits until each shared address has a holder.
+ * Waits until each shared address has an active balancer.
  * @returns the sentences that say why one has none. Empty: all are held
  */
-export async function waitForHolders(socket: string, waitMsMax = HOLDER_MS_MAX): Promise<string[]> {
+export async function waitForActive(socket: string, waitMsMax = ACTIVE_MS_MAX): Promise<string[]> {
   let free: string[] = []
   const areHeld = async () => {
     const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
-    free = addresses.filter(({ holders }) => holders.length === 0).map(({ ip }) => ip)
+    free = addresses.filter(({ active }) => active.length === 0).map(({ ip }) => ip)
     return free.length === 0
   }
   if (await poll(areHeld, { pauseMs: POLL_MS, timeoutMs: waitMsMax })) return []
   const { findings = [] } = await apiRequest(socket, 'GET /v1/status')
-  const causes = findings.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-no-holder')
+  const causes = findings.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-none-active')
   return [...free.map(ip => `no balancer holds ${ip}`), ...causes.map(({ sentence }) => sentence)]
 }

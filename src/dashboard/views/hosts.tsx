@@ -90,10 +90,10 @@ export function SharedAddresses({ addresses }: { addresses: readonly ReportAddre
   return (
     <section class="shared">
       <h2>{addresses.length === 1 ? 'Shared address' : 'Shared addresses'}</h2>
-      {addresses.map(({ ip, holders, balancers, notes }) => (
+      {addresses.map(({ ip, active, balancers, notes }) => (
         <div class="job" key={ip}>
-          <b class={holders.length === 1 ? '' : badClass.value}>
-            {ip} {holders.length === 0 ? 'has no holder' : `is on ${holders.join(' and on ')}`}
+          <b class={active.length === 1 ? '' : badClass.value}>
+            {ip} {active.length === 0 ? 'has no active balancer' : `is on ${active.join(' and on ')}`}
           </b>
           {balancers.map(({ name, role, note, needsLook }) => (
             <small key={name} class={needsLook ? 'look' : ''}>

@@ -105,7 +105,7 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
     ? 'no figures'
     : requests !== undefined && !isOfOthers && (requests ? `${amount(requests)}/s` : 'no requests')
   const troubleClass = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
-  const held = report.value?.sharedAddresses?.filter(({ holders }) => holders.includes(name)) ?? []
+  const held = report.value?.sharedAddresses?.filter(({ active }) => active.includes(name)) ?? []
   return (
     <div class={`balancer ${requests || isOnly ? 'busy' : ''} ${troubleClass}`}>
       <b title={name}>{name}</b>

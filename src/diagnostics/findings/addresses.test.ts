@@ -8,22 +8,22 @@ import { isWarning, sentenceOf } from './finding.ts'
 import { findingsOf } from './findings.ts'
 
 const ip = '10.0.0.50'
-const WELL = { usefulness: 'ready', isSilent: false, isDraining: false }
+const WELL = { health: 'ready', isSilent: false, isDraining: false }
 const ADDRESS = {
   ip,
-  holders: ['lb-2'],
+  active: ['lb-2'],
   balancers: [
     { ...WELL, name: 'lb-1', role: 'backup', isDraining: true, connections: 14, oldestMs: 200_000 },
-    { ...WELL, name: 'lb-2', role: 'holder' },
+    { ...WELL, name: 'lb-2', role: 'active' },
   ],
 }
-const TWO = { code: 'vip-two-holders', ip, holders: ['lb-1', 'lb-2'], agoMs: 0 } as const
+const TWO = { code: 'vip-two-active', ip, active: ['lb-1', 'lb-2'], agoMs: 0 } as const
 const BREAKS = { code: 'vip-move-breaks', balancer: 'lb-2', obstacle: 'no-nft' } as const
 /** Each problem, and the help that its sentence must give. */
 const PROBLEMS: readonly (readonly [AddressProblem, string])[] = [
   [TWO, `arping -c 2 ${ip}`],
-  [{ code: 'vip-no-holder', ip }, `arping -c 2 ${ip}`],
-  [{ code: 'vip-vrrp-blocked', ip, balancer: 'lb-1', holder: 'lb-2' }, 'IP protocol 112'],
+  [{ code: 'vip-none-active', ip }, `arping -c 2 ${ip}`],
+  [{ code: 'vip-vrrp-blocked', ip, balancer: 'lb-1', active: 'lb-2' }, 'IP protocol 112'],
   [{ code: 'vip-taken', ip, mac: undefined }, 'balancer.address'],
   [{ code: 'vip-no-interface', ip, interface: undefined }, 'balancer.failover.interface'],
   [{ code: 'vip-program-missing', program: 'ip' }, 'iproute2'],
@@ -59,23 +59,23 @@ test('the log of keepalived is not recommended before keepalived has run', () =>
   expect(findings.filter(isWarning).map(sentenceOf).join()).not.toContain('muster logs')
 })
 
-test('the headline says that users are affected while an address has two holders, or none', () => {
+test('the headline says that users are affected while an address has two active balancers, or none', () => {
   expect(verdictWith(TWO)).toMatchObject({
     harm: 'users',
-    trouble: `${ip} has more than one holder.`,
+    trouble: `${ip} has more than one active balancer.`,
     detail: `lb-1 and lb-2 hold ${ip} at the same time.`,
   })
-  expect(verdictWith({ code: 'vip-no-holder', ip })).toMatchObject({
+  expect(verdictWith({ code: 'vip-none-active', ip })).toMatchObject({
     harm: 'users',
-    trouble: `${ip} has no holder.`,
+    trouble: `${ip} has no active balancer.`,
   })
 })
 
-test('two holders that are over are still named, and hide no present problem', () => {
+test('two active balancers that are over are still named, and hide no present problem', () => {
   const findings = findingsWith({ ...TWO, agoMs: 5_000 }, BREAKS, { code: 'vip-no-rights' })
   expect(findings.map(({ code, severity }) => `${code} ${severity}`)).toEqual([
     'vip-no-rights wrong',
-    'vip-two-holders wished',
+    'vip-two-active wished',
     'vip-move-breaks wished',
   ])
 })
@@ -85,14 +85,14 @@ test('muster why explains a shared address, also on a host that is no balancer',
   expect(findingsOf({ ...facts, addresses: [ADDRESS] }).map(sentenceOf)).toEqual([
     `lb-2 holds ${ip} (ready); lb-1 is a backup (ready; still has 14 connections, oldest 3 m)`,
   ])
-  const [first] = findingsOf({ ...facts, addresses: [{ ...ADDRESS, holders: TWO.holders }] })
-  expect(first).toMatchObject({ code: 'vip-two-holders', severity: 'wrong' })
+  const [first] = findingsOf({ ...facts, addresses: [{ ...ADDRESS, active: TWO.active }] })
+  expect(first).toMatchObject({ code: 'vip-two-active', severity: 'wrong' })
 })
 
-test('a holder that has lost its power is not shown as a second holder', () => {
+test('an active balancer that has lost its power is not shown as a second active balancer', () => {
   const balancers = [
-    { ...WELL, name: 'lb-1', role: 'holder', isSilent: true },
-    { ...WELL, name: 'lb-2', role: 'holder' },
+    { ...WELL, name: 'lb-1', role: 'active', isSilent: true },
+    { ...WELL, name: 'lb-2', role: 'active' },
   ]
   const facts = { ...FACTS, searchTerm: ip, members: [], servers: [] }
   expect(findingsOf({ ...facts, addresses: [{ ...ADDRESS, balancers }] }).map(sentenceOf)).toEqual([

@@ -16,17 +16,17 @@ export function addressesIn({ addresses, searchTerm }: Facts): readonly AddressR
   )
 }
 
-/** Returns the problems that concern an address. A node that is not a balancer sees only the number of holders. */
-export function problemsOf({ ip, holders }: AddressReport, facts: Facts): AddressProblem[] {
+/** Returns the problems that concern an address. A node that is not a balancer sees only the number of active balancers. */
+export function problemsOf({ ip, active }: AddressReport, facts: Facts): AddressProblem[] {
   const known = facts.cluster.warnings.filter(isAddressProblem)
   if (facts.balancer !== undefined)
     return known.filter(problem => !('ip' in problem) || problem.ip === ip)
-  if (holders.length === 0) return [{ code: 'vip-no-holder', ip }]
-  return holders.length === 1 ? [] : [{ code: 'vip-two-holders', ip, holders, agoMs: 0 }]
+  if (active.length === 0) return [{ code: 'vip-none-active', ip }]
+  return active.length === 1 ? [] : [{ code: 'vip-two-active', ip, active, agoMs: 0 }]
 }
 
 /** Returns the address or the balancer that a headline names. Undefined: this node. */
 export function subjectOfProblem(problem: AddressProblem): string | undefined {
-  if (problem.code === 'vip-two-holders' || problem.code === 'vip-no-holder') return problem.ip
+  if (problem.code === 'vip-two-active' || problem.code === 'vip-none-active') return problem.ip
   return 'balancer' in problem ? problem.balancer : undefined
 }

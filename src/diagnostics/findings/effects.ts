@@ -19,14 +19,14 @@ const ROWS = {
   /** HAProxy has ended, or is frozen. */
   down: { harm: 'users', isOutage: true },
   'cut-off': { harm: 'users', isOutage: true },
-  'no-holder': { harm: 'users', users: 'Users cannot connect.' },
+  'none-active': { harm: 'users', users: 'Users cannot connect.' },
   waiting: { harm: 'users', users: 'Users are waiting.' },
   /** A pool is empty, and its requests have waited or failed. */
   unserved: { harm: 'users', users: 'Users get no answer.' },
   backup: { harm: 'users' },
   expired: { harm: 'users', users: 'Browsers refuse to connect.' },
   'failing-often': { harm: 'users' },
-  'two-holders': { harm: 'users', users: 'Connections can break.' },
+  'two-active': { harm: 'users', users: 'Connections can break.' },
   failing: { harm: 'reserve' },
   queue: { harm: 'reserve', users: 'Users wait longer.' },
   'no-certificate': { harm: 'reserve', users: 'Browsers refuse that name.' },

@@ -82,7 +82,7 @@ export class Changes {
     }
     if (record.kind === 'scale' && record.after !== undefined)
       return { what, why, who: '', isTrouble: false }
-    // Two holders, or none, also have a record about harm.
+    // Two active balancers, or none, also have a record about harm.
     if (record.kind === 'address' && record.why.code === 'vip-moved')
       return { what, why, who: '', isTrouble: false }
     if (record.kind === 'agent' && record.event === 'started')

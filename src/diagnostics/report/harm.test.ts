@@ -366,7 +366,7 @@ test('a HAProxy that is frozen is down, and one that is too busy for its figures
 })
 
 test('a dead HAProxy on the backup of a shared address is `users` only if it had requests of its own', () => {
-  const facts = { addresses: [{ ip: '10.0.0.50', holders: ['lb-2'], balancers: [] }] }
+  const facts = { addresses: [{ ip: '10.0.0.50', active: ['lb-2'], balancers: [] }] }
   const [backup, used] = [balancer(), balancer()]
   backup.after(5, { requests: 0, facts })
   used.after(5, { facts })

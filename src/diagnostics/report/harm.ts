@@ -162,11 +162,10 @@ export class HarmTracker {
   judge(observed: Observed): BalancerHarm {
     const { atMs, facts, unheard } = observed
     this.#notePools(observed)
-    const wasHolder = !this.#holdsNothing
+    const wasActive = !this.#holdsNothing
     this.#holdsNothing =
-      facts.addresses.length > 0 &&
-      facts.addresses.every(({ holders }) => !holders.includes(facts.node))
-    if (wasHolder) this.#ownRequestAtMs = Number.NEGATIVE_INFINITY
+      facts.addresses.length > 0 && facts.addresses.every(({ active }) => !active.includes(facts.node))
+    if (wasActive) this.#ownRequestAtMs = Number.NEGATIVE_INFINITY
     this.#causes.update(atMs, this.#withHaproxy(observed))
     this.#incidents.expire(atMs, key => this.#causes.holds(key))
     const troubles = [...this.#ofRequests(observed), ...this.#ofFindings(observed)]

@@ -261,7 +261,7 @@ export function sharedAddressesFor(
   moves: ReadonlyMap<string, number>,
 ): ReportAddress[] {
   return addresses.map((address, index) => {
-    const { ip, holders } = address
+    const { ip, active } = address
     // A problem of all addresses is shown only at the first one.
     const isMinorProblem = ({ code, severity, about: { warning } }: Finding) =>
       code === 'vip-no-backup'
@@ -270,9 +270,8 @@ export function sharedAddressesFor(
           isAddressProblem(warning) &&
           ('ip' in warning ? warning.ip === ip : index === 0)
     const balancers = address.balancers.map(balancer => {
-      const { name, role, usefulness, isSilent } = balancer
-      const isWell =
-        ['ready', 'drained', 'leaving'].includes(usefulness) && role !== 'fault' && !isSilent
+      const { name, role, health, isSilent } = balancer
+      const isWell = ['ready', 'drained', 'leaving'].includes(health) && role !== 'fault' && !isSilent
       return {
         name,
         role: addressRole(address, balancer),
@@ -281,7 +280,7 @@ export function sharedAddressesFor(
       }
     })
     const notes = findings.filter(isMinorProblem).map(sentenceOf)
-    return { ip, holders, moves: moves.get(ip) ?? 0, balancers, notes }
+    return { ip, active, moves: moves.get(ip) ?? 0, balancers, notes }
   })
 }
 

@@ -282,7 +282,7 @@ export class Reporter {
     this.#onHarm.update(this.#now().report.verdict, hasFailedLast)
   }
 
-  /** The first holder that this agent sees is no move. */
+  /** The first active balancer that this agent sees is no move. */
   #countMove(record: JournalRecord): void {
     if (record.kind === 'address' && 'from' in record.why && record.why.from !== undefined)
       this.#moves.set(record.address, (this.#moves.get(record.address) ?? 0) + 1)

@@ -79,12 +79,12 @@ function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {
 }
 
 function addressEvidence(node: string, address: AddressReport): WhyEvidence {
-  const { ip, holders, movingTo } = address
+  const { ip, active, movingTo } = address
   const balancers = address.balancers.map(
     balancer =>
       `${balancer.name}: ${addressRole(address, balancer)}, ${addressBalancerText(address, balancer)}`,
   )
-  return block('shared address', ip, node, { holders, movingTo, balancers })
+  return block('shared address', ip, node, { active, movingTo, balancers })
 }
 
 function containerEvidence({ container, routes, address }: ContainerSite): WhyEvidence {

@@ -13,6 +13,8 @@ export interface BalancerConfig extends Omit<BalancerSettings, 'template' | 'con
   readonly node: { readonly name: string; readonly ip: string }
   /** The files that the agent keeps for `tls.hosts`. */
   readonly acme?: AcmeFiles | undefined
+  /** True if this balancer shares an address. Then a hash must choose the same server on all balancers. */
+  readonly sharesAddress?: boolean | undefined
   /** The setting `dashboard.host`. */
   readonly dashboardHost?: string | undefined
   /**

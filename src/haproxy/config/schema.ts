@@ -20,7 +20,6 @@ import {
   unquotedPath,
 } from '../../base/schema.ts'
 import { enginesIn, from, poolScale } from '../../pool/schema.ts'
-import { failover, sharedAddresses } from '../../vip/schema.ts'
 import { SECTIONS } from './sections.ts'
 
 const mode = z.enum(['http', 'tcp'], 'takes http or tcp')
@@ -307,7 +306,8 @@ const network = z.union(
   'takes an address or a network, such as 10.0.0.0/8',
 )
 
-const balancerSettings = settings({
+/** The keys of the section `balancer` that are about HAProxy. `config` adds those of other modules. */
+export const BALANCER_KEYS = {
   template: z
     .union([z.enum(['slots', 'named']), path])
     .default('slots')
@@ -339,8 +339,6 @@ const balancerSettings = settings({
     .describe(
       'The addresses or networks of proxies in front, such as a CDN. Only their `X-Forwarded-*` headers count.',
     ),
-  address: sharedAddresses,
-  failover,
   frontends: mapOf(frontend).optional(),
   // Without settings, as in `web:`, a pool is null.
   pools: mapOf(pool.or(z.null().transform(() => pool.parse({})))).optional(),
@@ -393,14 +391,15 @@ const balancerSettings = settings({
     .default('restore')
     .describe('`restore`: undo changes that others make to HAProxy or its file. `adopt`: keep them.'),
   data: z.record(text, z.json()).default({}).describe('Your own values for the template, as `data`.'),
-})
+}
+const balancerSettings = settings(BALANCER_KEYS)
 
 type Given = z.output<typeof balancerSettings>
 type Mode = z.output<typeof mode>
 type ReportProblem = (path: readonly PropertyKey[], message: string) => void
 
 /** Adds defaults that depend on other settings, and checks combinations of settings. */
-export const balancer = balancerSettings.transform((given, context) => {
+export function completeBalancer<All extends Given>(given: All, context: z.RefinementCtx) {
   const report: ReportProblem = (path, message) => void context.issues.push(conflict(path, message))
   const reportIn = (section: string, name: string): ReportProblem => {
     return (path, message) => report([section, name, ...path], message)
@@ -442,12 +441,14 @@ export const balancer = balancerSettings.transform((given, context) => {
   Object.setPrototypeOf(completePools, null)
   const defaultPlainPool = names.includes(DEFAULT_POOL) ? DEFAULT_POOL : (names[0] ?? DEFAULT_POOL)
   return {
-    ...given,
+    ...(given as Omit<All, 'frontends' | 'pools' | 'plain_pool'>),
     frontends: Object.fromEntries(frontendEntries),
     pools: completePools,
     plain_pool: given.plain_pool ?? defaultPlainPool,
   }
-})
+}
+
+export const balancer = balancerSettings.transform(completeBalancer<Given>)
 
 export type BalancerSettings = z.output<typeof balancer>
 export type FrontendSettings = BalancerSettings['frontends'][string]

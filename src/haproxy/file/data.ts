@@ -371,7 +371,7 @@ function slotsData(
   config: BalancerConfig,
   pool: PoolSettings,
 ): ServerData[] {
-  const ids = hashes(pool) && config.address.length > 0 ? idsByAddress(slots) : undefined
+  const ids = hashes(pool) && config.sharesAddress ? idsByAddress(slots) : undefined
   const firstId = firstSlotId(config, pool)
   const byEndpoint = new Map(servers.map(server => [formatAddress(server), server]))
   return slots.map(({ number, occupant }) => {

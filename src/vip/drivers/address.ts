@@ -1,13 +1,13 @@
-/** One shared address on this host. Looks at the kernel, lets `Election` decide, and carries that out. */
+/** One shared address on this host. This class observes the kernel, and carries out what the election wants. */
 import { type Address, type Clock, type Log, messageOf } from '../../base/index.ts'
 import type { Keepalived } from './keepalived.ts'
 import * as network from './network.ts'
-import { Election, type Memory, type View, type Wanted } from '../election.ts'
+import type { Election } from '../election.ts'
 import type { Instance } from '../files.ts'
 import { type HostAddress, isIpv6, type Place } from '../place.ts'
-import type { AddressReport } from '../report.ts'
 import type { AddressProblem, Obstacle } from '../status.ts'
-import { FAULT } from '../priority.ts'
+import type { AddressFacts, Wanted } from '../view.ts'
+import { Watchdog } from '../watchdog.ts'
 
 export interface AddressDeps {
   readonly clock: Clock
@@ -23,28 +23,12 @@ export interface AddressDeps {
   readonly requestAges: () => Promise<ReadonlyMap<string, number>>
 }
 
-/** The facts that are the same for all addresses, and the host's addresses. */
-export type HostFacts = Omit<
-  View,
-  'vrrp' | 'hasAddress' | 'hasSource' | 'isFree' | 'forwarding' | 'counted'
-> & {
-  readonly addresses: readonly HostAddress[]
-  /** False if programs or rights are missing. */
-  readonly canWork: boolean
-  readonly hasHook: boolean
-}
-
 const COUNT_EVERY_MS = 400
 const PROBE_EVERY_MS = 1_000
 const CHECK_EVERY_MS = 5_000
 const TABLE_CHECK_EVERY_MS = 1_000
 /** With more connections, HAProxy would need too long to list them. */
 const AGES_CONNECTIONS_MAX = 2_000
-/** keepalived is replaced if the interface differs this long from what keepalived says. */
-const MISMATCH_MS_MAX = 3_000
-/** An address that stays this long on a backup was added by somebody else. */
-const FOREIGN_MS = 500
-const REMOVAL_SHOWN_MS = 600_000
 const TIME_WAIT_MS = 60_000
 
 type Job =
@@ -61,11 +45,11 @@ type Job =
 export class SharedAddress {
   readonly ip: string
   readonly election: Election
+  readonly watchdog = new Watchdog()
   /** The last place that was found. It stays while its interface is down, because keepalived waits for that. */
   place: Place | undefined
   routerId: number
   isPlaced = false
-  isRemoved = false
   readonly #deps: AddressDeps
   readonly #running = new Map<Job, Promise<void>>()
   readonly #dueAtMs = new Map<Job, number>()
@@ -74,13 +58,13 @@ export class SharedAddress {
   #foundOn: string | undefined
   #hasHook = false
   #hasSource = false
-  #removedAtMs = Number.NEGATIVE_INFINITY
+  #wasActive: boolean
   #isOnLoopback = false
   /** The answer to the last ARP probe. */
   #owner: { readonly mac: string | undefined } | undefined
-  #counted: (NonNullable<View['counted']> & { readonly clients: readonly string[] }) | undefined
+  #counted: { readonly clients: readonly string[]; readonly atMs: number } | undefined
   #oldestSinceMs: number | undefined
-  /** `unknown`: an earlier agent may have left a table. */
+  /** The nft table that is loaded. It is `unknown` at first, because an earlier agent may have left one. */
   #table:
     | { readonly to: string; readonly via: string; readonly works: boolean }
     | 'unknown'
@@ -88,14 +72,12 @@ export class SharedAddress {
   #obstacle: Obstacle | undefined
   #staleSocketsUntilMs = 0
   #mustEndKeepAlive = false
-  #mismatchSinceMs: number | undefined
-  /** The last time at which keepalived had a known reason for its state FAULT. */
-  #excusedAtMs = 0
 
-  constructor(ip: string, routerId: number, saved: Memory | undefined, deps: AddressDeps) {
-    this.ip = ip
+  constructor(election: Election, routerId: number, deps: AddressDeps) {
+    this.ip = election.ip
     this.routerId = routerId
-    this.election = new Election(ip, saved, deps.clock.nowMs())
+    this.election = election
+    this.#wasActive = election.isActive
     this.#deps = deps
   }
 
@@ -103,33 +85,50 @@ export class SharedAddress {
     return this.#foundOn !== undefined
   }
 
-  /** Makes one pass. Slow work goes on in the background, and asks for the next pass. */
-  update(facts: HostFacts, nowMs: number): Wanted {
-    const { ip, election } = this
-    const own = facts.addresses.filter(address => address.ip === ip)
+  /** @param all the addresses of this host */
+  observe(all: readonly HostAddress[], hasHook: boolean, nowMs: number): AddressFacts {
+    const own = all.filter(({ ip }) => ip === this.ip)
     this.#foundOn = own.find(address => address.interface !== 'lo')?.interface
     this.#isOnLoopback = own.some(address => address.interface === 'lo')
     const hadSource = this.#hasSource
-    this.#hasSource = facts.addresses.some(address => address.ip === this.place?.source)
+    this.#hasSource = all.some(({ ip }) => ip === this.place?.source)
     if (this.#hasSource && !hadSource) this.#dueAtMs.delete('check')
-    const wasHolder = election.isHolder
-    // An early answer would be outdated by the time that this balancer may take the address.
-    const isUnanswered = !facts.isStarting && this.#owner !== undefined && this.#owner.mac === undefined
-    this.#hasHook = facts.hasHook
-    const view: View = {
-      ...facts,
-      vrrp: this.#deps.keepalived.instanceOf(ip),
+    this.#hasHook = hasHook
+    return {
+      vrrp: this.#deps.keepalived.instanceOf(this.ip),
       hasAddress: this.#hasAddress,
+      source: this.place?.source,
       hasSource: this.#hasSource,
-      isFree: facts.hasHook || isUnanswered,
+      isUnanswered: this.#owner !== undefined && this.#owner.mac === undefined,
       forwarding: this.#table === 'unknown' ? undefined : this.#table,
-      counted: this.#counted,
+      counted: this.#counted && { open: this.#counted.clients.length, atMs: this.#counted.atMs },
+      oldestSinceMs: this.#oldestSinceMs,
+      obstacle: this.#obstacle ?? (nowMs < this.#staleSocketsUntilMs ? 'no-socket-destroy' : undefined),
     }
-    const wanted = (this.#wanted = election.decide(view, nowMs))
-    if (wanted.priority === FAULT || !this.isPlaced) this.#excusedAtMs = nowMs
-    if (wasHolder !== election.isHolder) this.#noteChangeOfHolder()
-    if (facts.canWork && this.place !== undefined) this.#apply(wanted, view, this.place, nowMs)
-    return wanted
+  }
+
+  /**
+   * Carries out a decision. Slow work goes on in the background, and asks for the next pass.
+   * @param canWork false if programs or rights are missing
+   */
+  apply(wanted: Wanted, facts: AddressFacts, canWork: boolean, nowMs: number): void {
+    const { ip, place, election } = this
+    const { isVerified, isDraining } = election.memory
+    this.#wanted = wanted
+    if (this.#wasActive !== election.isActive) this.#noteChangeOfRole()
+    const isWatched = canWork && isVerified && this.isPlaced
+    const mustRemove = this.watchdog.look(facts, wanted, isWatched, nowMs)
+    if (!canWork || place === undefined) return
+    this.#start('check', CHECK_EVERY_MS, () => this.#check(place))
+    if (!isVerified) return this.#probe(place)
+    this.#keepOnLoopback()
+    if (mustRemove)
+      this.#start('remove', 0, () => network.removeAddress(ip, this.#foundOn ?? place.interface))
+    this.#keepTable(wanted, place)
+    if (wanted.needsCount && this.#obstacle !== 'no-ss')
+      this.#start('count', COUNT_EVERY_MS, () => this.#count())
+    const clients = this.#counted?.clients ?? []
+    if (isDraining && clients.length > 0) this.#helpDrain(clients)
   }
 
   /** Returns undefined if keepalived cannot have this address. */
@@ -140,35 +139,18 @@ export class SharedAddress {
     return { ip, ...place, routerId, peers, isOnLink: !this.#hasHook, isArmed: this.#wanted.isArmed }
   }
 
-  report(nowMs: number): AddressReport {
-    const report = this.election.report(nowMs)
-    const connections = report.isDraining ? this.#counted?.open : 0
-    const sinceMs = connections ? this.#oldestSinceMs : undefined
-    const oldestMs = sinceMs === undefined ? undefined : Math.round(nowMs - sinceMs)
-    return { ...report, source: this.place?.source, isRemoved: this.isRemoved, connections, oldestMs }
-  }
-
-  obstacle(nowMs: number): Obstacle | undefined {
-    return this.#obstacle ?? (nowMs < this.#staleSocketsUntilMs ? 'no-socket-destroy' : undefined)
-  }
-
-  /** True if keepalived says one thing, and the interface has shown another for seconds. */
-  isKeepalivedStuck(nowMs: number): boolean {
-    return nowMs - (this.#mismatchSinceMs ?? nowMs) > MISMATCH_MS_MAX
-  }
-
-  /** True if keepalived has been in its state FAULT for seconds, although Muster knows no reason. */
-  isFaultUnexplained(nowMs: number): boolean {
-    const vrrp = this.#deps.keepalived.instanceOf(this.ip)
-    const sinceMs = Math.max(vrrp?.sinceMs ?? nowMs, this.#excusedAtMs)
-    return vrrp?.state === 'FAULT' && nowMs - sinceMs > MISMATCH_MS_MAX
-  }
-
   problems(nowMs: number): AddressProblem[] {
-    if (nowMs - this.#removedAtMs < REMOVAL_SHOWN_MS) return [{ code: 'vip-removed', ip: this.ip }]
+    if (this.watchdog.hasRemovedForeign(nowMs)) return [{ code: 'vip-removed', ip: this.ip }]
     const mac = this.#hasAddress ? undefined : this.#owner?.mac
     const isTaken = !this.election.memory.isVerified && (this.#hasAddress || mac !== undefined)
     return isTaken ? [{ code: 'vip-taken', ip: this.ip, mac }] : []
+  }
+
+  /** Resets the connections that are left from a move. After a stop nobody forwards their packets, and HAProxy would wait for them. */
+  async resetOldConnections(): Promise<void> {
+    const { isActive, memory } = this.election
+    const hasSome = memory.isDraining || (this.#counted?.clients.length ?? 0) > 0
+    if (hasSome && !isActive) await network.resetConnections(this.ip)
   }
 
   /** Resolves when no work is left in the background. */
@@ -182,53 +164,33 @@ export class SharedAddress {
     if (this.election.memory.isVerified) await network.releaseAddress(this.ip)
   }
 
-  #noteChangeOfHolder(): void {
+  #noteChangeOfRole(): void {
+    this.#wasActive = this.election.isActive
     this.#counted = undefined
     this.#oldestSinceMs = undefined
-    this.#mustEndKeepAlive = !this.election.isHolder
+    this.#mustEndKeepAlive = !this.election.isActive
     // After a crash, old sockets would make clients hang instead of getting a reset.
-    if (this.election.isHolder && this.#obstacle !== 'no-ss')
+    if (this.election.isActive && this.#obstacle !== 'no-ss')
       this.#start('forget', 0, async () => void (await network.forgetEndedConnections(this.ip)))
   }
 
-  #apply(wanted: Wanted, view: View, place: Place, nowMs: number): void {
-    const { ip } = this
-    this.#start('check', CHECK_EVERY_MS, () => this.#check(place))
-    if (!this.election.memory.isVerified) {
-      const { clock } = this.#deps
-      if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
-      else
-        this.#start('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
-          this.#owner = { mac: await network.findOwner(ip, place, clock) }
-        })
-      return
-    }
-    this.#keepAddresses(wanted, view, place, nowMs)
-    this.#keepTable(wanted, place)
-    if (wanted.needsCount && this.#obstacle !== 'no-ss')
-      this.#start('count', COUNT_EVERY_MS, () => this.#count())
-    if (this.election.memory.isDraining && this.#counted !== undefined && this.#counted.open > 0)
-      this.#helpDrain(this.#counted.clients)
+  /** Asks by ARP whether another machine has the address. */
+  #probe(place: Place): void {
+    if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
+    else
+      this.#start('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
+        this.#owner = { mac: await network.findOwner(this.ip, place, this.#deps.clock) }
+      })
   }
 
-  #keepAddresses({ isArmed }: Wanted, { vrrp }: View, place: Place, nowMs: number): void {
+  #keepOnLoopback(): void {
     const { ip } = this
     // With other ARP settings, each balancer would answer for an address on `lo`.
-    const wantsLoopback = isIpv6(ip) || network.ensureArpSettings()
-    if (wantsLoopback !== this.#isOnLoopback)
+    const isSafe = isIpv6(ip) || network.ensureArpSettings()
+    if (isSafe !== this.#isOnLoopback)
       this.#start('loopback', 0, () =>
-        wantsLoopback ? network.addToLoopback(ip) : network.removeAddress(ip, 'lo'),
+        isSafe ? network.addToLoopback(ip) : network.removeAddress(ip, 'lo'),
       )
-    // A killed keepalived leaves its address behind.
-    if (this.#hasAddress && vrrp === undefined)
-      this.#start('remove', 0, () => network.removeAddress(ip, place.interface))
-    const isExpected = vrrp?.state === 'MASTER' && isArmed
-    const differs = vrrp?.state !== undefined && this.isPlaced && isExpected !== this.#hasAddress
-    this.#mismatchSinceMs = differs ? (this.#mismatchSinceMs ?? nowMs) : undefined
-    const isForeign = this.#hasAddress && vrrp?.state !== 'MASTER'
-    if (!isForeign || nowMs - (this.#mismatchSinceMs ?? nowMs) < FOREIGN_MS) return
-    this.#removedAtMs = nowMs
-    this.#start('remove', 0, () => network.removeAddress(ip, this.#foundOn ?? place.interface))
   }
 
   #keepTable({ forwardTo }: Wanted, place: Place): void {
@@ -264,7 +226,7 @@ export class SharedAddress {
       return isClean
     } catch (failure) {
       const fields = { address: this.ip, reason: messageOf(failure) }
-      log.warn(fields, "cannot pass packets on, so the former holder's connections break")
+      log.warn(fields, 'cannot forward packets, so the connections of the former active balancer break')
       return false
     }
   }
@@ -288,8 +250,7 @@ export class SharedAddress {
 
   async #count(): Promise<void> {
     const atMs = this.#deps.clock.nowMs()
-    const { clients, recent } = await network.listConnections(this.ip)
-    this.#counted = { clients, open: clients.length, recent, atMs }
+    this.#counted = { clients: await network.listClients(this.ip), atMs }
   }
 
   #helpDrain(clients: readonly string[]): void {

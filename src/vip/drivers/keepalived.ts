@@ -15,10 +15,10 @@ import {
   systemProgram,
 } from '../../base/index.ts'
 import { makeServiceSpec, type ServiceStatus, type Supervisor } from '../../supervisor/index.ts'
-import type { View } from '../election.ts'
 import { type Instance, keepalivedText, nameOf, priorityText } from '../files.ts'
+import type { AddressFacts } from '../view.ts'
 import { run } from './network.ts'
-import { writeNow } from './state-file.ts'
+import { writeNow } from './write-now.ts'
 
 export const OWNER = 'vip'
 
@@ -36,7 +36,7 @@ export const keepalivedMemory = z.object({
   text: z.string(),
   /** Maps the names of interfaces to the indexes that this process knows. */
   interfaces: z.record(z.string(), z.int()),
-  /** By the name of the instance. */
+  /** Maps the name of each instance to its state. */
   instances: z.record(
     z.string(),
     z.object({ isArmed: z.boolean(), state: z.enum(['MASTER', 'BACKUP', 'FAULT']).optional() }),
@@ -44,7 +44,7 @@ export const keepalivedMemory = z.object({
 })
 export type KeepalivedMemory = z.output<typeof keepalivedMemory>
 
-/** Times in ms. The agent writes a backup's priority before keepalived is started again. */
+/** The pauses before a restart, ms. The agent writes a backup's priority before keepalived is started again. */
 const RESTART = { min: 200, max: 5_000, stable: 5_000, quarantine_after: 0 }
 const STATE_LINE = /^INSTANCE "(\w+)" (MASTER|BACKUP|FAULT) /
 
@@ -89,7 +89,7 @@ export class Keepalived {
   }
 
   /** Returns undefined unless keepalived runs with an instance for this address. */
-  instanceOf(ip: string): View['vrrp'] {
+  instanceOf(ip: string): AddressFacts['vrrp'] {
     const pid = this.#pid()
     const instance = this.memory.instances[nameOf(ip)]
     if (pid === undefined || instance === undefined) return undefined
@@ -113,7 +113,7 @@ export class Keepalived {
     if (typeof known === 'number' && known !== index) this.kill()
   }
 
-  /** keepalived sees the new file at once. @throws the system's error */
+  /** Writes the priority into its file, which keepalived reads at once. @throws the system's error */
   setPriority(ip: string, priority: number): void {
     if (this.#priorities.get(ip) === priority) return
     writeNow(this.#path(`${nameOf(ip)}.priority`), priorityText(priority))

@@ -103,20 +103,12 @@ export async function findOwner(ip: string, place: Place, clock: Clock): Promise
   }
 }
 
-/** The connections to an address. */
-export interface Connections {
-  /** The clients, as `ip:port`, whose connections may still have data to move. */
-  readonly clients: readonly string[]
-  /** Also counts the connections that have ended in the last minute. */
-  readonly recent: number
-}
-
-export async function listConnections(ip: string): Promise<Connections> {
-  // This host's own clients use `lo`, so they do not depend on the holder.
+/** Returns the clients of an address, as `ip:port`, whose connections may still have data to move. */
+export async function listClients(ip: string): Promise<string[]> {
   const all = await listSockets(ip, 'connected')
-  const foreign = all.filter(({ client }) => !client.startsWith(`${ip}:`))
-  const open = foreign.filter(({ state }) => state !== 'TIME-WAIT' && state !== 'FIN-WAIT-2')
-  return { clients: open.map(({ client }) => client), recent: foreign.length }
+  const open = all.filter(({ state }) => state !== 'TIME-WAIT' && state !== 'FIN-WAIT-2')
+  // This host's own clients use `lo`, so they do not depend on the active balancer.
+  return open.map(({ client }) => client).filter(client => !client.startsWith(`${ip}:`))
 }
 
 /** Returns the ports with a socket that listens on the address itself. Such a socket takes the packets of unknown connections. */
@@ -150,7 +142,7 @@ export function resetConnections(ip: string): Promise<void> {
 /** Takes an address and its table from this host. Programs can be missing, so failures are ignored. */
 export async function releaseAddress(ip: string): Promise<void> {
   await resetConnections(ip)
-  // The address goes first. With it and without the table, this host would reset the connections of older holders.
+  // The address goes first. With it and without the table, this host would reset the connections of the former active balancer.
   await succeeds(run('ip', 'address', 'flush', 'to', hostPrefixOf(ip)))
   await succeeds(setTable(ip, undefined))
 }

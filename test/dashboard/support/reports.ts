@@ -170,7 +170,7 @@ const sites: HealthReport = {
     pool: `site_${project}_example_org`,
   })),
   providers: [{ name: 'docker', state: 'ok', servers: 100, note: '' }],
-  sharedAddresses: [{ ip: '10.0.0.50', holders: ['lb-1'], moves: 0, balancers: [], notes: [] }],
+  sharedAddresses: [{ ip: '10.0.0.50', active: ['lb-1'], moves: 0, balancers: [], notes: [] }],
   lastApply: { generation: 4, atMs: NOW_MS - 600_000, who: 'bob' },
 }
 
@@ -212,12 +212,12 @@ export const REPORTS = {
     sharedAddresses: [
       {
         ip: '10.0.0.50',
-        holders: ['lb-1', 'lb-3'],
+        active: ['lb-1', 'lb-3'],
         moves: 2,
         balancers: [
-          { name: 'lb-1', role: 'holder', note: 'ready', needsLook: false },
+          { name: 'lb-1', role: 'active', note: 'ready', needsLook: false },
           { name: 'lb-2', role: 'backup', note: 'its agent does not answer', needsLook: true },
-          { name: 'lb-3', role: 'holder', note: 'ready', needsLook: false },
+          { name: 'lb-3', role: 'active', note: 'ready', needsLook: false },
         ],
         notes: ['the address can move, but a planned move would break open connections'],
       },
@@ -323,7 +323,7 @@ export const REPORTS = {
     sharedAddresses: [
       {
         ip: bad,
-        holders: [bad],
+        active: [bad],
         moves: 0,
         balancers: [{ name: bad, role: bad, note: bad, needsLook: true }],
         notes: [bad],

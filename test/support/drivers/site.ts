@@ -13,14 +13,18 @@ export const SITE_IP = '127.0.21.1'
 type Given = Parameters<typeof settingsOf>[0]
 
 /** Starts a balancer with the frontend `www`, on a port for HTTP and one for HTTPS, and waits for its servers. */
-export async function siteWith(servers: readonly WantedServer[], given: Given = {}) {
+export async function siteWith(
+  servers: readonly WantedServer[],
+  given: Given = {},
+  sharesAddress = false,
+) {
   const directory = temporaryDirectory()
   const [port, tlsPort] = [freshPort(), freshPort()]
   const tls = { bind: `${SITE_IP}:${tlsPort}`, certificates: certificateIn(directory) }
   const www = { bind: `${SITE_IP}:${port}`, tls, pool: 'web', ...given.frontends?.['www'] }
   const accessLog = join(directory, 'access.log')
   const settings = settingsOf({ pools: { web: {} }, ...given, frontends: { www } })
-  const { start, config } = await rig(settings, { accessLog })
+  const { start, config } = await rig({ ...settings, sharesAddress }, { accessLog })
   const balancer = await start()
   const setServers = async (wanted: readonly WantedServer[]) => {
     balancer.setServers(wanted)

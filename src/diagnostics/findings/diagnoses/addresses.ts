@@ -18,26 +18,26 @@ export const ADDRESS_DIAGNOSES = {
     severity: 'ok',
     sentence: ({ address }) => (address === undefined ? MISSING : addressSummary(address)),
   },
-  'vip-two-holders': {
-    // Afterwards, `status` still names both holders for some minutes.
+  'vip-two-active': {
+    // Afterwards, `status` still names both active balancers for some minutes.
     severity: about => (isOver(about) ? 'wished' : 'wrong'),
     isNotice: true,
     isCertain: true,
     priority: 0,
-    effect: 'two-holders',
+    effect: 'two-active',
     sentence: warningSentence,
-    headline: has('more than one holder'),
+    headline: has('more than one active balancer'),
     cause: ({ name, warning }) =>
-      say`${warning?.code === 'vip-two-holders' ? warning.holders : undefined} hold ${name} at the same time`,
+      say`${warning?.code === 'vip-two-active' ? warning.active : undefined} hold ${name} at the same time`,
     advice: ({ name }) => ['See which machines answer for it, from another host.', proof(name)],
   },
-  'vip-no-holder': {
+  'vip-none-active': {
     severity: 'wrong',
     isCertain: true,
     priority: 0,
-    effect: 'no-holder',
+    effect: 'none-active',
     sentence: warningSentence,
-    headline: has('no holder'),
+    headline: has('no active balancer'),
     cause: ({ name }) => say`No balancer holds ${name}`,
     advice: () => ['See what keeps each balancer from it, on that host.', DOCTOR],
   },
@@ -77,7 +77,7 @@ export const ADDRESS_DIAGNOSES = {
 } satisfies Record<string, Diagnosis>
 
 function isOver({ warning }: Case): boolean {
-  return warning?.code === 'vip-two-holders' && warning.agoMs > 0
+  return warning?.code === 'vip-two-active' && warning.agoMs > 0
 }
 
 /** IPv6 has no ARP. */

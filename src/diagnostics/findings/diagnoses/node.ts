@@ -185,7 +185,7 @@ function wellSentence({ facts }: Case): string {
     .map(pool => poolSummary({ facts, name: pool.name, pool }))
   const ready = facts.services.filter(({ state, name }) => state === 'ready' && name !== 'haproxy')
   const services = [...new Set(ready.map(({ name }) => name))] // during a restart, a service has two instances
-  const held = facts.addresses.filter(({ holders }) => holders.includes(node)).map(({ ip }) => ip)
+  const held = facts.addresses.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   const haproxy = ifKnown`HAProxy ${balancer?.version} is ${balancer?.haproxy}, `
   return say`nothing is wrong on ${node}: ${ifKnown`${pools}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(cluster.alive, 'member')} alive`
 }

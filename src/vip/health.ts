@@ -1,0 +1,92 @@
+/** Turns the facts about this balancer into its health. Pure. */
+
+/**
+ * The health of a balancer, the best first.
+ * - `alone`: it sees no other member of the ring.
+ * - `some-pools-empty`, `all-pools-empty`: another balancer has live servers in more pools.
+ * - `unresponsive`: HAProxy runs, but does not answer its agent.
+ * - `drained`, `leaving`: an operator has drained it, or stops it.
+ * - `down`: HAProxy does not run. Only such a balancer is never active.
+ */
+export const HEALTH = [
+  'ready',
+  'alone',
+  'some-pools-empty',
+  'all-pools-empty',
+  'unresponsive',
+  'drained',
+  'leaving',
+  'down',
+] as const
+export type Health = (typeof HEALTH)[number]
+
+export interface HealthFacts {
+  readonly haproxy: 'running' | 'unresponsive' | 'down'
+  readonly isDrained: boolean
+  /** The number of pools with a live server. */
+  readonly livePools: number
+  /** True if the ring goes on without this node. */
+  readonly isAlone: boolean
+}
+
+export interface MeasuredHealth {
+  readonly health: Health
+  /** The number of pools that this balancer can serve. */
+  readonly livePools: number
+  /** False if HAProxy does not answer, or lacks servers that another balancer has. A drain does not change it. */
+  readonly canServe: boolean
+}
+
+/** A fault counts only after this time, because balancers see the death of a server at slightly different times. */
+const HOLD_DOWN_MS = 1_000
+/** One empty pool among several counts later, so that a flapping server does not move the address of all pools. */
+const PARTIAL_HOLD_DOWN_MS = 10_000
+
+/** Returns a negative number if `a` is better than `b`. */
+export function compareHealth(a: Health, b: Health): number {
+  return HEALTH.indexOf(a) - HEALTH.indexOf(b)
+}
+
+/** Measures the health with hysteresis, so that one fault causes one move. */
+export class HealthMeter {
+  /** The health apart from drains, stops and a dead HAProxy, which count at once. */
+  #condition: Health | undefined
+  #worseSinceMs: number | undefined
+
+  /** @param livePoolsElsewhere the highest number that another balancer reports */
+  measure(
+    facts: HealthFacts,
+    isLeaving: boolean,
+    livePoolsElsewhere: number,
+    nowMs: number,
+  ): MeasuredHealth {
+    if (facts.haproxy === 'down') {
+      this.#condition = undefined
+      return { health: 'down', livePools: 0, canServe: false }
+    }
+    const condition = this.#holdDown(conditionOf(facts, livePoolsElsewhere), nowMs)
+    const unlessLeaving = facts.isDrained ? 'drained' : condition
+    return {
+      health: isLeaving ? 'leaving' : unlessLeaving,
+      livePools: condition === 'unresponsive' ? 0 : facts.livePools,
+      canServe: condition === 'ready' || condition === 'alone',
+    }
+  }
+
+  #holdDown(present: Health, nowMs: number): Health {
+    const before = this.#condition ?? present
+    const isWorse = compareHealth(present, before) > 0
+    const sinceMs = isWorse ? (this.#worseSinceMs ?? nowMs) : nowMs
+    const holdDownMs = present === 'some-pools-empty' ? PARTIAL_HOLD_DOWN_MS : HOLD_DOWN_MS
+    const mustWait = isWorse && nowMs - sinceMs < holdDownMs
+    this.#worseSinceMs = mustWait ? sinceMs : undefined
+    this.#condition = mustWait ? before : present
+    return this.#condition
+  }
+}
+
+function conditionOf({ haproxy, livePools, isAlone }: HealthFacts, livePoolsElsewhere: number): Health {
+  if (haproxy === 'unresponsive') return 'unresponsive'
+  if (livePools < livePoolsElsewhere) return livePools === 0 ? 'all-pools-empty' : 'some-pools-empty'
+  return isAlone ? 'alone' : 'ready'
+}

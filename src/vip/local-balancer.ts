@@ -1,0 +1,208 @@
+/**
+ * This balancer, with its health and the elections of all its addresses. Pure: the agent and the simulator both
+ * give it facts and reports, and carry out what it wants.
+ */
+import { Election, type Memory } from './election.ts'
+import { type HealthFacts, HealthMeter } from './health.ts'
+import { type BalancerMembers, OtherBalancers } from './other-balancers.ts'
+import { type AddressReport, OTHERS_MAX, type Report, type Standing } from './report.ts'
+import type { AddressProblem, AddressStatus, Participant } from './status.ts'
+import type { AddressFacts, View, Wanted } from './view.ts'
+
+/** The input of one pass. */
+export interface BalancerFacts {
+  readonly health: HealthFacts
+  readonly members: BalancerMembers
+  /** True if this node wants to join a ring, and has found no member yet. */
+  readonly isJoining: boolean
+  readonly learningFrom: View['learningFrom']
+  readonly failover: View['failover']
+  /** The addresses in the configuration. */
+  readonly configured: readonly string[]
+  /** The facts about each address that was added. */
+  readonly addresses: ReadonlyMap<string, AddressFacts>
+}
+
+/** A claim to send by gossip: this balancer is active for `ips`. */
+export interface GossipClaim {
+  readonly to: readonly string[]
+  readonly ips: readonly string[]
+}
+
+/** A new agent waits this long for the other balancers. With a hook, no ARP probe protects the active one. */
+const START_MS_MAX = { arp: 5_000, hook: 30_000 }
+export const GOSSIP_CLAIM_EVERY_MS = 500
+
+export class LocalBalancer {
+  readonly others: OtherBalancers
+  readonly #elections = new Map<string, Election>()
+  readonly #meter = new HealthMeter()
+  #self: Standing
+  #startedAtMs: number
+  #isStarting = true
+  #isLeaving = false
+  #isHurried = false
+  #claimedAtMs = -Infinity
+
+  /** @param savedReports the reports that the previous agent on this host had */
+  constructor(node: string, savedReports: readonly Report[], nowMs: number) {
+    this.others = new OtherBalancers(savedReports, nowMs)
+    this.#self = { node, health: 'down', livePools: 0 }
+    this.#startedAtMs = nowMs
+  }
+
+  get isLeaving(): boolean {
+    return this.#isLeaving
+  }
+
+  /** Begins to share an address. */
+  add(ip: string, saved: Memory | undefined, nowMs: number): Election {
+    if (this.#elections.size === 0) [this.#isStarting, this.#startedAtMs] = [true, nowMs]
+    const election = new Election(ip, saved, nowMs)
+    this.#elections.set(ip, election)
+    return election
+  }
+
+  /** Begins to hand all addresses over. From now on, this balancer becomes active only if no other one can. */
+  leave(): void {
+    this.#isLeaving = true
+  }
+
+  /** Lets any successor do, also one that lacks servers. */
+  hurry(): void {
+    this.#isHurried = true
+  }
+
+  /** Makes one pass. An address that is missing in the result is no longer shared, and the host must release it. */
+  decide(facts: BalancerFacts, nowMs: number): Map<string, Wanted> {
+    this.others.follow(facts.members, nowMs)
+    this.#followStart(facts, nowMs)
+    const canServe = this.#measure(facts, nowMs)
+    const wanted = new Map<string, Wanted>()
+    for (const [ip, address] of facts.addresses) {
+      const election = this.#elections.get(ip)
+      if (election === undefined) continue
+      const view = { canServe, ...address, ...this.#viewOf(ip, facts, nowMs) }
+      const decided = election.decide(view, nowMs)
+      // An address that has left the configuration stays until its planned move has ended.
+      const isMoving = election.isHandingOver(nowMs) || election.isFinishing(nowMs)
+      if (!view.isRemoved || view.isStarting || isMoving) wanted.set(ip, decided)
+      else this.#elections.delete(ip)
+    }
+    return wanted
+  }
+
+  report(nowMs: number): Omit<Report, 'version'> {
+    return { ...this.#self, addresses: [...this.#elections.values()].map(own => own.report(nowMs)) }
+  }
+
+  /**
+   * Returns the claim to gossip now, if one is due. Two active balancers that are cut off from each other get no
+   * reports. But gossip goes round the cut, through the other members.
+   */
+  nextGossipClaim(nowMs: number): GossipClaim | undefined {
+    const to = this.others.silent(nowMs).slice(0, OTHERS_MAX)
+    const ips = [...this.#elections.values()].flatMap(({ ip, isActive }) => (isActive ? ip : []))
+    const isDue = !this.#isStarting && nowMs - this.#claimedAtMs >= GOSSIP_CLAIM_EVERY_MS
+    if (!isDue || to.length === 0 || ips.length === 0) return undefined
+    this.#claimedAtMs = nowMs
+    return { to, ips }
+  }
+
+  status(nowMs: number): AddressStatus[] {
+    return [...this.#elections.values()].map(election => {
+      const active = election.active.names
+      const all = this.#participantsOf(election, nowMs).filter(
+        ({ node, isFresh }) => isFresh || active.includes(node) || this.others.isMember(node),
+      )
+      const movingTo = all.find(({ node }) => active.includes(node))?.offer?.to
+      const balancers = all.map(toParticipant).sort((a, b) => (a.name < b.name ? -1 : 1))
+      return { ip: election.ip, active, movingTo, balancers }
+    })
+  }
+
+  /** @param onHost the problem that this host has found with the address, such as another owner */
+  problemsOf(election: Election, onHost: readonly AddressProblem[], nowMs: number): AddressProblem[] {
+    const { ip } = election
+    const isStarting = this.#isStarting || nowMs - this.#startedAtMs < START_MS_MAX.arp
+    const own = isStarting ? [] : onHost // the owner may be a balancer that has not answered yet
+    const all = this.#participantsOf(election, nowMs)
+    // Without its cable, this balancer hears neither VRRP nor the agent of the active one.
+    const isBlind =
+      election.report(nowMs).role === 'fault' &&
+      all.some(({ node, isFresh }) => !isFresh && this.others.isMember(node))
+    const mayMissOne = isStarting || isBlind || own.some(({ code }) => code === 'vip-taken')
+    const [active] = election.active.names
+    const blocked = all.flatMap(({ node: balancer, isDeaf, isFresh }) =>
+      isDeaf && isFresh && active !== undefined
+        ? ({ code: 'vip-vrrp-blocked', ip, balancer, active } as const)
+        : [],
+    )
+    return [...election.active.problems(mayMissOne, nowMs), ...own, ...blocked]
+  }
+
+  /** Names the balancers on which a planned move would break connections. A hook is the operator's choice, and no problem. */
+  obstacles(nowMs: number): AddressProblem[] {
+    return [this.#self, ...this.others.freshReports(nowMs)].flatMap(({ node: balancer, obstacle }) =>
+      obstacle === undefined || obstacle === 'hook'
+        ? []
+        : ({ code: 'vip-move-breaks', balancer, obstacle } as const),
+    )
+  }
+
+  #followStart({ failover, isJoining, members }: BalancerFacts, nowMs: number): void {
+    const hasHook = failover.hook !== null
+    const mayMissSome = isJoining || (hasHook && members.size === 0)
+    const hasHeardAll = !mayMissSome && this.others.haveAllAnswered()
+    this.#isStarting &&=
+      !hasHeardAll && nowMs - this.#startedAtMs < START_MS_MAX[hasHook ? 'hook' : 'arp']
+  }
+
+  /** @returns true if this balancer can serve */
+  #measure(facts: BalancerFacts, nowMs: number): boolean {
+    const sharing = this.others.freshReports(nowMs).filter(({ addresses }) => addresses.length > 0)
+    const livePoolsElsewhere = Math.max(0, ...sharing.map(({ livePools }) => livePools))
+    const { health, livePools, canServe } = this.#meter.measure(
+      facts.health,
+      this.#isLeaving,
+      livePoolsElsewhere,
+      nowMs,
+    )
+    const [found] = [...facts.addresses.values()].flatMap(({ obstacle }) => obstacle ?? [])
+    const obstacle = found ?? (facts.failover.hook === null ? undefined : 'hook')
+    this.#self = { node: this.#self.node, health, livePools, obstacle }
+    return canServe
+  }
+
+  #viewOf(ip: string, { configured, learningFrom, failover }: BalancerFacts, nowMs: number) {
+    const isRemoved = !configured.includes(ip)
+    return {
+      self: this.#self,
+      others: this.others.of(ip, nowMs),
+      gossipClaims: this.others.gossipClaimsFor(ip),
+      isStarting: this.#isStarting,
+      isRemoved,
+      isLeaving: this.#isLeaving || isRemoved,
+      isHurried: this.#isHurried,
+      learningFrom,
+      failover,
+    }
+  }
+
+  #participantsOf(election: Election, nowMs: number): Reported[] {
+    const own = { ...this.#self, ...election.report(nowMs), isFresh: true }
+    return [own, ...this.others.of(election.ip, nowMs)]
+  }
+}
+
+type Reported = Standing & AddressReport & { readonly isFresh: boolean }
+
+function toParticipant(balancer: Reported): Participant {
+  const { node: name, role, health, isFresh, isDraining, connections, oldestMs, obstacle } = balancer
+  return { name, role, health, isSilent: !isFresh, isDraining, connections, oldestMs, obstacle }
+}
+
+/** Returns a text that changes with a report or a saved state. Durations change all the time, so they are left out. */
+export function withoutDurations(value: unknown): string {
+  return JSON.stringify(value, (key, field: unknown) => (key.endsWith('Ms') ? undefined : field))
+}

@@ -1,0 +1,64 @@
+/** The input and the output of the election for one address. Times are those of the clock. */
+import type { Other, Standing } from './report.ts'
+import type { AddressSettings } from './schema.ts'
+import type { Move, Obstacle } from './status.ts'
+
+export type VrrpState = 'MASTER' | 'BACKUP' | 'FAULT'
+
+/** The things that keepalived and the kernel say about one address. */
+export interface AddressFacts {
+  /** keepalived's instance for the address, if it runs. Only an instance that `isArmed` adds the address as the master. */
+  readonly vrrp:
+    | { readonly state: VrrpState | undefined; readonly sinceMs: number; readonly isArmed: boolean }
+    | undefined
+  /** True if the address is on an interface besides `lo`. */
+  readonly hasAddress: boolean
+  /** This host's own address on the interface, as it was last seen. */
+  readonly source: string | undefined
+  /** True if the interface has a cable, and `source`. */
+  readonly hasSource: boolean
+  /** True if no machine has answered the last ARP probe for the address. */
+  readonly isUnanswered: boolean
+  /** The last attempt to forward packets to a balancer. */
+  readonly forwarding: { readonly to: string; readonly works: boolean } | undefined
+  /** The last count of this host's connections to the address. */
+  readonly counted: { readonly open: number; readonly atMs: number } | undefined
+  /** The time at which the oldest of those connections began, if HAProxy has told it. */
+  readonly oldestSinceMs: number | undefined
+  readonly obstacle: Obstacle | undefined
+}
+
+/** All that the election knows. */
+export interface View extends AddressFacts {
+  readonly self: Standing
+  /** See `MeasuredHealth`. */
+  readonly canServe: boolean
+  readonly others: readonly Other[]
+  /** The balancers that do not answer, but say by gossip that they are active. */
+  readonly gossipClaims: readonly { readonly node: string; readonly heardAtMs: number }[]
+  /** True if this agent has just started, and may not have heard of all balancers. */
+  readonly isStarting: boolean
+  /** True if the address is no longer in the configuration. */
+  readonly isRemoved: boolean
+  /** True if this balancer stops, or the address is removed. */
+  readonly isLeaving: boolean
+  /** True if the stop has no more time to wait for a good successor. */
+  readonly isHurried: boolean
+  /** The balancers whose stick tables are still on their way to this one. */
+  readonly learningFrom: readonly string[]
+  readonly failover: Pick<AddressSettings['failover'], 'interval' | 'drain' | 'hook'>
+}
+
+/** The things that keepalived and the kernel should do. */
+export interface Wanted {
+  readonly priority: number
+  /** True if keepalived may put the address on the interface. */
+  readonly isArmed: boolean
+  /** The addresses of the balancers in VRRP. */
+  readonly peers: readonly string[]
+  /** The balancer that gets the packets of unknown connections. */
+  readonly forwardTo: Other | undefined
+  readonly needsCount: boolean
+  /** The change of the active balancer that this pass has found. */
+  readonly move: Move | undefined
+}

@@ -1,0 +1,28 @@
+/** Remembers the addresses to which keepalived must send VRRP, for one shared address. Pure. */
+import { type AddressReport, FORGET_AFTER_MS, OTHERS_MAX, type Other } from './report.ts'
+
+export class VrrpPeers {
+  /** Maps the source of each balancer to the last time at which any balancer heard its agent. */
+  #heardAtMs = new Map<string, number>()
+
+  /** Also takes the peers of the others. After a boot, only they can tell of a balancer whose agent is gone. */
+  learn(others: readonly Other[], nowMs: number): void {
+    const heard = others.flatMap(({ source, peers, heardAtMs }) => [
+      ...(source === undefined ? [] : [[source, heardAtMs] as const]),
+      ...peers.map(peer => [peer.source, heardAtMs - peer.silentMs] as const),
+    ])
+    const oldestFirst = [...this.#heardAtMs, ...heard].sort(([, a], [, b]) => a - b)
+    const recent = [...new Map(oldestFirst)].filter(([, atMs]) => nowMs - atMs < FORGET_AFTER_MS)
+    this.#heardAtMs = new Map(recent.sort(([, a], [, b]) => b - a).slice(0, OTHERS_MAX + 1))
+  }
+
+  sources(): string[] {
+    return [...this.#heardAtMs.keys()].sort()
+  }
+
+  report(nowMs: number): AddressReport['peers'] {
+    return [...this.#heardAtMs]
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(([source, atMs]) => ({ source, silentMs: Math.max(0, Math.ceil(nowMs - atMs)) }))
+  }
+}
