@@ -1,3 +1,4 @@
+import { type AddressOutcome, type AddressRun, runAddress } from '../address/random-run.ts'
 import {
   type Outcome,
   type Report,
@@ -17,6 +18,7 @@ export type Job =
   | { readonly kind: 'scenario'; readonly scenario: Scenario; readonly seed: number }
   | { readonly kind: 'scale'; readonly run: ScaleRun }
   | { readonly kind: 'placement'; readonly run: PlacementRun }
+  | { readonly kind: 'address'; readonly run: AddressRun }
 
 /** The result of each kind of job. */
 export interface Results {
@@ -24,6 +26,7 @@ export interface Results {
   scenario: Report
   scale: ScaleResult
   placement: PlacementOutcome
+  address: AddressOutcome
 }
 
 /** Simulates one ring. @param onStep is called many times meanwhile */
@@ -37,5 +40,7 @@ export function perform(job: Job, onStep: () => void): Results[Job['kind']] {
       return runScale(job.run, onStep)
     case 'placement':
       return runPlacement(job.run, onStep)
+    case 'address':
+      return runAddress(job.run)
   }
 }

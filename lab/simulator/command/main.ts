@@ -1,6 +1,7 @@
 /** `npm run sim`: runs rings of the real protocol code in virtual time (docs/simulation.md). */
 import { CommanderError } from 'commander'
 import { EXIT, fail } from '../../../src/cli/output/exit.ts'
+import { runAddressTests } from './address-run.ts'
 import { runLifeguardStudy } from './lifeguard-run.ts'
 import { simProgram } from './options.ts'
 import { runPlacementTests } from './placement-run.ts'
@@ -15,6 +16,7 @@ const runs = {
   lifeguard: runLifeguardStudy,
   scale: runScaleStudy,
   placement: runPlacementTests,
+  address: runAddressTests,
   traffic: runTrafficStudy,
 }
 

@@ -11,6 +11,7 @@ async function read(...args: string[]): Promise<object | undefined> {
     lifeguard: note('lifeguard'),
     scale: note('scale'),
     placement: note('placement'),
+    address: note('address'),
     traffic: note('traffic'),
   })
   for (const command of [sim, ...sim.commands])

@@ -50,6 +50,11 @@ export interface PlacementOptions extends RunOptions {
   readonly trustGossip?: boolean
 }
 
+/** Options of the random tests of the shared address. */
+export interface AddressOptions extends RunOptions {
+  readonly forceMoves?: boolean
+}
+
 /** Options of the study of scaling. */
 export interface TrafficOptions extends OutputOptions {
   /** The seconds until a new replica serves. */
@@ -64,6 +69,7 @@ export interface Runs {
   lifeguard(options: StudyOptions): Promise<void>
   scale(options: StudyOptions): Promise<void>
   placement(options: PlacementOptions): Promise<void>
+  address(options: AddressOptions): Promise<void>
   traffic(options: TrafficOptions): Promise<void>
 }
 
@@ -101,6 +107,7 @@ More: docs/simulation.md`,
     list => list.split(',').map(text => toInteger('members', text, 4, MEMBERS_MAX)),
   )
   addPlacement(sim, runs)
+  addAddress(sim, runs)
   addTraffic(sim, runs)
   return sim
 }
@@ -190,6 +197,20 @@ function addPlacement(sim: Command, runs: Runs): void {
     )
   withRunOptions(command, { seeds: '20', from: '1' }).action((options: PlacementOptions) =>
     runs.placement(options),
+  )
+}
+
+function addAddress(sim: Command, runs: Runs): void {
+  const command = sim
+    .command('address')
+    .summary('random tests: after overlapping faults, exactly one healthy balancer must be active')
+    .description(
+      'Runs 2 to 4 balancers with a shared address through 12 overlapping faults, then through planned events. ' +
+        'Those must break no connection. --seed prints each event and each move.',
+    )
+    .option('--force-moves', 'a move does not wait for the running one; shows that the check can fail')
+  withRunOptions(command, { seeds: '100', from: '1' }).action((options: AddressOptions) =>
+    runs.address(options),
   )
 }
 

@@ -1,0 +1,26 @@
+import { expect, test } from 'vitest'
+import { runAddress } from './random-run.ts'
+
+/** Returns a line for each problem. `npm run sim -- address --seed N` repeats a run. */
+function problemsOf(from: number, length: number, forcesMoves = false): string[] {
+  return Array.from({ length }, (_, index) => from + index).flatMap(seed =>
+    runAddress({ seed, forcesMoves }).problems.map(problem => `seed ${seed}: ${problem}`),
+  )
+}
+
+test('after overlapping faults one healthy balancer is active, and planned events break no connection', () => {
+  expect(problemsOf(112, 1)).toEqual([])
+})
+
+test('without the wait for the running move, the same checks find an early move and broken connections', () => {
+  const problems = problemsOf(1, 1, true)
+  expect(problems).toContainEqual(expect.stringContaining('still had connections'))
+  expect(problems).toContainEqual(expect.stringContaining('planned events broke'))
+})
+
+// In parts, so that the test runner hears of its worker meanwhile.
+test.each(Array.from({ length: 10 }, (_, part) => 1 + 5 * part))(
+  '5 of 50 random runs on 2 to 4 balancers are right, from seed %i',
+  { tags: 'long' },
+  from => expect(problemsOf(from, 5)).toEqual([]),
+)

@@ -1,0 +1,153 @@
+/** Single cases of the election for a shared address, in virtual time. */
+import { expect, test } from 'vitest'
+import { FAULTS, Operator } from './events.ts'
+import { FAILOVER, type Host, IP } from './host.ts'
+import { Site } from './site.ts'
+
+/** Starts balancers, and waits until one is active. The counters begin then. */
+function start(balancers: number) {
+  const site = new Site(1, balancers)
+  site.clock.advance(15_000)
+  site.moves = 0
+  const [first, second, third] = site.hosts.toSorted((a, b) => +b.hasAddress - +a.hasAddress)
+  const during = (repair: () => void, forMs: number) => {
+    site.clock.advance(forMs)
+    repair()
+    site.clock.advance(15_000)
+  }
+  const hosts = { first: first as Host, second: second as Host, third: third as Host }
+  return { site, operator: new Operator(site, false), during, ...hosts }
+}
+
+function problemsOf({ agent }: Host, site: Site) {
+  return agent?.balancer.problemsOf(agent.election, [], site.clock.nowMs())
+}
+
+test('after a power cut, keepalived moves the address without any agent', () => {
+  const { site, first, second } = start(2)
+  second.killAgent()
+  first.cutPower()
+  site.clock.advance(400)
+  expect(site.active()).toEqual([second])
+})
+
+test.each([
+  'loses power',
+  'loses HAProxy',
+  'gets no answer from HAProxy',
+  'loses a pool',
+  'loses all servers',
+  'is drained',
+] as const)('the address leaves a balancer that %s, and does not come back by itself', fault => {
+  const { site, during, first } = start(3)
+  during(FAULTS[fault](first), 12_000)
+  expect([site.moves, first.hasAddress]).toEqual([1, false])
+})
+
+test('a move to a third balancer waits for the connections of the last move, but a move back does not', () => {
+  const { site, operator, first, second, third } = start(3)
+  site.openConnection(20_000)
+  operator.moveTo(second)
+  site.clock.advance(1_000)
+  operator.moveTo(first)
+  site.clock.advance(1_000)
+  expect(site.active()).toEqual([first])
+  site.openConnection(10_000)
+  operator.moveTo(second)
+  site.clock.advance(10_000)
+  operator.moveTo(third)
+  site.clock.advance(5_000)
+  expect(site.active()).toEqual([second])
+  site.clock.advance(5_000)
+  expect([site.active(), site.brokenConnections]).toEqual([[third], 0])
+})
+
+test('a balancer that stops gives the address back to a drained one, rather than break its endless connection', () => {
+  const { site, first, second } = start(3)
+  site.openConnection(600_000)
+  first.isDrained = true
+  site.clock.advance(10_000)
+  const [successor = second] = site.active()
+  successor.stop(() => undefined)
+  site.clock.advance(FAILOVER.drain)
+  expect(site.active()).toEqual([successor])
+  site.clock.advance(30_000)
+  expect([successor.power, first.hasAddress, site.brokenConnections]).toEqual(['off', false, 0])
+})
+
+test('a balancer that cannot serve does not wait for the connections of the last move', () => {
+  const { site, first, second } = start(3)
+  site.openConnection(600_000)
+  first.isDrained = true
+  site.clock.advance(10_000)
+  const [successor = second] = site.active()
+  successor.livePools = 0
+  site.clock.advance(5_000)
+  expect([site.active().length, successor.hasAddress]).toEqual([1, false])
+  expect(first.agent?.election.memory.isDraining).toBe(false)
+})
+
+test.each([1_000, 8_000, 60_000])(
+  'a backup whose cable was cut for %i ms takes nothing from the active balancer',
+  cutMs => {
+    const { site, during, first, second } = start(2)
+    during(FAULTS['loses its cable'](second), cutMs)
+    expect(site.active()).toEqual([first])
+  },
+)
+
+test('after a long freeze, the address stays with the balancer that has taken it', () => {
+  const { site, during, first, second } = start(2)
+  during(FAULTS.freezes(first), 20_000)
+  expect(site.active()).toEqual([second])
+  expect(problemsOf(second, site)).toMatchObject([{ code: 'vip-two-active' }])
+})
+
+test('two active balancers that are split learn of each other by gossip, and neither gives up', () => {
+  const { site, first, second } = start(2)
+  FAULTS['and the others are split'](first, site)
+  site.clock.advance(5_000)
+  const conflict = { code: 'vip-two-active', ip: IP, active: ['lb-1', 'lb-2'], agoMs: 0 }
+  expect([problemsOf(first, site), problemsOf(second, site)]).toEqual([[conflict], [conflict]])
+  expect(site.active()).toHaveLength(2)
+})
+
+test('balancers that have never reached each other learn by gossip that both are active', () => {
+  const site = new Site(1, 2)
+  const [first, second] = site.hosts as [Host, Host]
+  FAULTS['and the others are split'](first, site)
+  site.clock.advance(20_000)
+  expect(problemsOf(second, site)).toMatchObject([{ code: 'vip-two-active', agoMs: 0 }])
+})
+
+test('without VRRP, the agents leave one balancer active, and name the one that hears nothing', () => {
+  const { site, first, second } = start(2)
+  FAULTS['and the others lose VRRP'](first, site)
+  site.clock.advance(10_000)
+  expect(site.active()).toEqual([first])
+  expect(problemsOf(first, site)).toContainEqual(
+    expect.objectContaining({ code: 'vip-vrrp-blocked', balancer: second.name }),
+  )
+})
+
+test('a balancer that stops waits for a successor whose agent is silent for a moment', () => {
+  const { site, during, first, second } = start(2)
+  const repair = FAULTS['and the others lose their reports'](first, site)
+  site.clock.advance(2_000)
+  first.stop(() => undefined)
+  during(repair, 3_000)
+  expect([site.active(), site.brokenConnections]).toEqual([[second], 0])
+})
+
+test.each(['first', 'second'] as const)(
+  'a new agent on the %s balancer of a planned move breaks no connection, at whichever step it comes',
+  which => {
+    for (let afterMs = 0; afterMs <= 600; afterMs += 50) {
+      const { site, operator, during, ...hosts } = start(2)
+      operator.moveTo(hosts.second)
+      site.clock.advance(afterMs)
+      during(FAULTS['loses its agent'](hosts[which]), 700)
+      expect([afterMs, site.active().length, site.brokenConnections]).toEqual([afterMs, 1, 0])
+    }
+  },
+)
