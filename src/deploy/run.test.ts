@@ -109,6 +109,7 @@ async function deploy(script: Script = {}, given: Partial<DeployPlan> = {}, late
     record,
     reporter: ring.reporter,
     save: async () => undefined,
+    noteComplete: async () => undefined,
     planAgain: async () => ({ ...plan, hosts: later ?? plan.hosts }),
     interrupt: ring.interrupt.signal,
     agentStop: ring.agentStop.signal,

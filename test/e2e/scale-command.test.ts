@@ -41,7 +41,6 @@ async function openSite(servers: number) {
     bind: tier.gossip(host),
     encrypt: RING_KEY,
     join: [tier.gossip(1), tier.gossip(2)],
-    encrypt: RING_KEY,
   })
   writeFileSync(path('scale.sh'), SCRIPT)
   for (const n of [1, 2, 3, 4]) {
