@@ -30,7 +30,6 @@ import { concurrenciesIn, type Peers, type SharedState, unreadyPoolsIn } from '.
 import type { DockerProvider, Providers } from '../../providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
-import { ACCESS_LOG } from '../../logs/index.ts'
 import { AccessLogReader, Metrics } from '../../metrics/index.ts'
 import { type Warning, logWithSentences } from '../../messages/index.ts'
 import { haproxyProcessOf } from './haproxy-process.ts'
