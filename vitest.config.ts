@@ -22,7 +22,7 @@ const FIRST = [
   'test/e2e/history.test.ts',
   'test/interop/serf-cli-muster.test.ts',
   'test/e2e/rolling.test.ts',
-  'test/e2e/harm.test.ts',
+  'test/e2e/status.test.ts',
   'src/acme/drivers/certificates.test.ts',
   'src/haproxy/apply/broken-apply.test.ts',
   'test/interop/ring-interop.test.ts',

@@ -1,9 +1,9 @@
-# Alerts that follow Muster's own verdict, so that they agree with the dashboard.
+# Alerts that follow Muster's own status, so that they agree with the dashboard.
 groups:
   - name: muster
     rules:
       - alert: MusterUsersAffected
-        expr: muster_harm == 2
+        expr: muster_status == 2
         for: 15s
         labels: { severity: critical }
         annotations:
@@ -12,7 +12,7 @@ groups:
 
       # A crash loop is well between its crashes, so this looks at the share of the time.
       - alert: MusterNeedsLook
-        expr: avg_over_time((muster_harm > bool 0)[10m:15s]) > 0.5
+        expr: avg_over_time((muster_status > bool 0)[10m:15s]) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -19,7 +19,7 @@ export function startBrowser(): Promise<Browser> {
 }
 
 /**
- * Opens a link in a window with a storage of its own, and waits for the headline.
+ * Opens a link in a window with a storage of its own, and waits for the summary.
  * @returns the page. `await using` closes it.
  */
 export async function openPage(
@@ -34,7 +34,7 @@ export async function openPage(
   return page
 }
 
-export async function headlineOn(page: Page): Promise<string> {
+export async function summaryOn(page: Page): Promise<string> {
   return ((await page.locator('h1').textContent()) ?? '').trim()
 }
 

@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type AgentStatus, apiRequest, type ServerReport } from '../../src/api/index.ts'
-import { systemClock, systemRandom } from '../../src/base/index.ts'
+import { isAtLeast, systemClock, systemRandom } from '../../src/base/index.ts'
 import { type Load, type LoadConfig, type LoadStats, startLoad } from '../load/index.ts'
 import { classicTemplate } from './classic-template.ts'
 import { bareLoopback, openLoopback, type TierHosts } from './namespaces.ts'
@@ -375,7 +375,7 @@ export interface MusterConfig {
   readonly acme?: object
   readonly api?: object
   readonly dashboard?: object
-  readonly on_harm?: string
+  readonly notify?: string
   readonly event_handlers?: readonly string[]
   readonly stop_timeout?: string
 }
@@ -454,4 +454,9 @@ export function linesOf(path: string): string[] {
 export function siteTemplate(tier: Tier, more = ''): string {
   const servers = '{{#each addresses}}  server {{host}} {{ip}}:3000 check\n{{/each}}\n'
   return classicTemplate({ bind: `${tier.ip(1)}:8080`, backends: `backend web\n  ${more}\n${servers}` })
+}
+
+/** Returns the sentences of the alerts that `muster status` prints. */
+export function sentencesIn({ alerts = [] }: AgentStatus): string[] {
+  return alerts.filter(alert => isAtLeast('notice', alert)).map(({ sentence }) => sentence)
 }

@@ -3,7 +3,7 @@
  * a seed. A minute after each fault, and after its end, every view has to agree with the truth, and every event has to have
  * reached every member that could be reached. As root; `-- --minutes 30 --seed 7 --each 10`.
  *
- * With `--verdict`, it checks the headline of two balancers instead: `verdict/run.ts`.
+ * With `--verdict`, it checks the status of two balancers instead: `verdict/run.ts`.
  */
 import { parseArgs } from 'node:util'
 import { seededRandom, systemRandom } from '../../src/base/index.ts'
@@ -96,7 +96,7 @@ async function main(): Promise<number> {
 if (values.help === true) {
   console.log(
     'npm run soak -- [--minutes 30] [--seed N] [--each 10]     e.g. npm run soak -- --minutes 5 --each 3\n' +
-      'npm run soak -- --verdict [--minutes 30] [--seed N] [--only REGEX] [--verbose]     the headline against the ledger of a load',
+      'npm run soak -- --verdict [--minutes 30] [--seed N] [--only REGEX] [--verbose]     the status against the ledger of a load',
   )
 } else if (values.verdict === true) {
   const [minutes, seed] = [Number(values.minutes), Number(values.seed)]

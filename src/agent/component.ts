@@ -1,6 +1,6 @@
 import type { ApiBackend, Handlers } from '../api/index.ts'
 import { assert, Scope } from '../base/index.ts'
-import type { Warning } from '../messages/index.ts'
+import type { RaisedAlert } from '../diagnostics/index.ts'
 import type { Peers } from '../cluster/index.ts'
 
 /** `stop`: the host stops serving. `handover`: all processes keep running, and the next agent adopts them. */
@@ -11,7 +11,7 @@ export interface Component {
   /** The handlers of some routes of the HTTP API. `api/routes.ts` lists the routes. */
   readonly api?: Partial<Handlers>
   /** Returns the problems for `status`, `doctor` and the dashboard. */
-  warnings?(): readonly Warning[]
+  warnings?(): readonly RaisedAlert[]
   /**
    * Runs before the services are drained and this node leaves the ring. Can be called twice.
    * @param patience aborted when the part must not wait any longer, perhaps from the beginning
@@ -49,7 +49,7 @@ export class Components {
     return this.#backend
   }
 
-  warnings(): Warning[] {
+  warnings(): RaisedAlert[] {
     return this.#all.flatMap(component => component.warnings?.() ?? [])
   }
 

@@ -27,7 +27,7 @@ interface StatusDeps {
 /** Answers `GET /v1/status`. */
 export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const { node, pid, serf, supervisor, balancing, sources } = deps
-  const { findings, warnings, missing, scale } = await quickReport(sources)
+  const { alerts, missing, scale } = await quickReport(sources)
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
   // Only a real Serf agent (`engine: serf`) reports `none`, which is not counted.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
@@ -52,8 +52,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     services,
     templates,
     scale,
-    warnings,
-    findings,
+    alerts,
     balancer,
     addresses: addresses.length === 0 ? undefined : addresses,
     sinks: sinks.length === 0 ? undefined : sinks,

@@ -54,14 +54,13 @@ const HANDLERS: Partial<Handlers> = {
   'GET /v1/members': () => ({ members: [] }),
   'GET /v1/why': ({ what = 'lb' }) => {
     if (what === 'nobody') throw new NotFoundError('nobody knows "nobody"')
-    const verdict = {
+    const answer = {
       code: 'well',
-      severity: 'ok',
-      isWarning: false,
+      level: 'ok',
       sentence: 'all is well',
-      about: what,
+      subject: what,
     } as const
-    return { node: 'lb', verdict, also: [], evidence: [], records: [], silent: [] }
+    return { node: 'lb', answer, also: [], evidence: [], records: [], silent: [] }
   },
   'GET /v1/events': ({ since = 0, wait = 0 }) => ({ events: [], last: since + wait, missed: false }),
   'POST /v1/drain': order => ({ ...DRAIN, server: order.server, reason: JSON.stringify(order) }),
@@ -104,8 +103,8 @@ test('a running agent returns its status and hands over, and only its user can o
 
 test('`why` explains a name or the node, and an unknown name is not found', async () => {
   await using _api = await serve()
-  expect((await apiRequest(socketPath, 'GET /v1/why', { what: 'web-2' })).verdict.about).toBe('web-2')
-  expect((await apiRequest(socketPath, 'GET /v1/why')).verdict.about).toBe('lb')
+  expect((await apiRequest(socketPath, 'GET /v1/why', { what: 'web-2' })).answer.subject).toBe('web-2')
+  expect((await apiRequest(socketPath, 'GET /v1/why')).answer.subject).toBe('lb')
   await expect(apiRequest(socketPath, 'GET /v1/why', { what: 'nobody' })).rejects.toThrow(NotFoundError)
   await expect(apiRequest(socketPath, 'GET /v1/why', { what: 'x'.repeat(300) })).rejects.toThrow(
     'at most 256',

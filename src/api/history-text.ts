@@ -63,8 +63,8 @@ const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns
     const what = `${textOf(pool)}: ${textOf(server)} ${textOf(before)} → ${textOf(after)}`
     return { who: 'haproxy', what, why: textOf(reason), how: 'check' }
   },
-  harm: ({ harm, trouble, users, detail }) => {
-    const what = `harm ${textOf(harm)}: ${textOf(trouble)} ${textOf(users)}`.trim()
+  status: ({ status, title, impact, detail }) => {
+    const what = `status ${textOf(status)}: ${textOf(title)} ${textOf(impact)}`.trim()
     return { who: 'muster', what, why: textOf(detail) }
   },
   scale: ({ what, reason }) => ({ who: 'muster', what: textOf(what), why: textOf(reason) }),

@@ -4,7 +4,9 @@
  * start quickly. The agent takes the servers from `server.ts`.
  */
 export {
+  EVIDENCE,
   HISTORY_KINDS,
+  IMPACT_CODES,
   isProgramRole,
   RANGES,
   STATE_LIMITS,
@@ -37,7 +39,7 @@ export {
   PeerUnreachableError,
   RefusedError,
 } from './errors.ts'
-export { headlineOf } from './headline.ts'
+export { summaryLine } from './summary.ts'
 export { columnsOf } from './history-text.ts'
 export type { PoolMetrics } from './metrics.ts'
 export { toRawRequest } from './raw-request.ts'

@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import { metricsText } from './metrics.ts'
+
+const CRASH = { code: 'crashed', level: 'error' } as const
 import type { HealthReport, ReportServer } from './answers/index.ts'
 
 const server = (name: string, state: ReportServer['state']) => ({
@@ -16,12 +18,12 @@ function samplesOf(changes: Partial<HealthReport>): string[] {
     hears: { alive: 2, all: 3 },
     addresses: [],
     balancers: [],
-    problems: [],
+    alerts: [],
     pools: [],
     routes: [],
     jobs: [],
     changes: [],
-    verdict: { harm: 'reserve', trouble: '', users: '', detail: '' },
+    summary: { status: 'degraded', title: '', impact: '', detail: '' },
     ...changes,
   }
   const web = {
@@ -38,12 +40,12 @@ function samplesOf(changes: Partial<HealthReport>): string[] {
       { code: 'given-up', count: 1 },
     ],
   }
-  return metricsText(report, pool => (pool === 'web' ? web : undefined))
+  return metricsText(report, pool => (pool === 'web' ? web : undefined), [CRASH, CRASH])
     .split('\n')
     .filter(line => line.startsWith('muster_'))
 }
 
-test('the metrics have the harm, the traffic, the servers and each certificate once', () => {
+test('the metrics have the status, the traffic, the servers and each certificate once', () => {
   const route = { host: 'example.org', pool: 'web', certificateEndMs: 1_800_000_000_000 }
   const pools = [
     { name: 'web', title: 'web', servers: [server('web-1', 'ready'), server('web-2', 'out')] },
@@ -54,7 +56,8 @@ test('the metrics have the harm, the traffic, the servers and each certificate o
       routes: [route, { ...route, path: '/api', certificateEndMs: 1_900_000_000_000 }, { pool: 'web' }],
     }),
   ).toEqual([
-    'muster_harm 1',
+    'muster_status 1',
+    'muster_alerts{code="crashed",level="error"} 2',
     'muster_requests_total{pool="web"} 900',
     'muster_requests_failed_total{pool="web"} 4',
     'muster_requests_waiting{pool="web"} 3',
@@ -78,11 +81,11 @@ test('the metrics have the harm, the traffic, the servers and each certificate o
 
 test("a stranger's name cannot add a metric", () => {
   const pools = [
-    { name: 'constructor', title: 'constructor', servers: [server('a\\"} 1\nmuster_harm 0', 'out')] },
+    { name: 'constructor', title: 'constructor', servers: [server('a\\"} 1\nmuster_status 0', 'out')] },
   ]
   const samples = samplesOf({ pools })
   expect(samples).toContain(
-    String.raw`muster_server_in_traffic{pool="constructor",server="a\\\"} 1?muster_harm 0"} 0`,
+    String.raw`muster_server_in_traffic{pool="constructor",server="a\\\"} 1?muster_status 0"} 0`,
   )
   expect(samples).toContain('muster_requests_total{pool="constructor"} 0')
 })

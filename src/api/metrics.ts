@@ -1,5 +1,13 @@
 /** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
-import type { Harm, ReportAddress, HealthReport, ScaleReport, SinkReport } from './answers/index.ts'
+import { groupBy } from '../base/index.ts'
+import type {
+  AlertReport,
+  Status,
+  ReportAddress,
+  HealthReport,
+  ScaleReport,
+  SinkReport,
+} from './answers/index.ts'
 
 /** The requests of a pool on this balancer since its agent's start. Prometheus adds up the balancers. */
 export interface PoolMetrics {
@@ -19,13 +27,14 @@ export interface PoolMetrics {
 /** A sample without a value is left out. */
 type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
 
-const HARM_LEVELS: Readonly<Record<Harm, number>> = { none: 0, reserve: 1, unknown: 1, users: 2 }
+const STATUS_VALUES: Readonly<Record<Status, number>> = { ok: 0, degraded: 1, unknown: 1, outage: 2 }
 const SERVER_STATES = ['ready', 'drained', 'draining', 'out'] as const
 
 /** Answers `GET /metrics`. No label holds a sentence, because each new text would be a new series. */
 export function metricsText(
   report: HealthReport,
   metricsOf: (pool: string) => PoolMetrics | undefined,
+  alerts: readonly Pick<AlertReport, 'code' | 'level'>[],
 ): string {
   const totalOf = new Map(report.pools.map(({ name }) => [name, metricsOf(name)]))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
@@ -35,9 +44,16 @@ export function metricsText(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
   return [
-    metric('harm', '0: all is well. 1: something needs a look. 2: users are affected.', [
-      [{}, HARM_LEVELS[report.verdict.harm]],
+    metric('status', '0: all is well. 1: something needs a look. 2: users are affected.', [
+      [{}, STATUS_VALUES[report.summary.status]],
     ]),
+    metric(
+      'alerts',
+      'The alerts of muster status.',
+      [...groupBy(alerts, ({ code, level }) => `${code} ${level}`).values()].flatMap(same =>
+        same.map(({ code, level }): Sample => [{ code, level }, same.length]),
+      ),
+    ),
     metric(
       'requests_total',
       'Requests that have ended, the failed ones included.',

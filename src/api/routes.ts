@@ -163,10 +163,10 @@ export const ROUTES = {
     answer: 'WhyReport',
   },
 
-  'GET /v1/harm': {
-    summary: 'Returns the headline of the report. A node that is not a balancer asks the balancers.',
+  'GET /v1/summary': {
+    summary: 'Returns the summary of the report. A node that is not a balancer asks the balancers.',
     rights: ['socket', 'viewer', 'operator'],
-    answer: 'Headline',
+    answer: 'SummaryAnswer',
   },
   'GET /v1/report': {
     summary: 'Returns all that the dashboard shows.',
@@ -594,6 +594,28 @@ export const ROUTES = {
     rights: ['socket', 'ring'],
     answer: 'LabeledRouteList',
     answerBytesMax: MIB,
+  },
+  'GET /v1/facts': {
+    summary: 'Returns the facts of this host, from which another agent makes alerts.',
+    rights: ['socket', 'ring'],
+    query: z.object({
+      what: params.subject.describe(
+        'A name or an address, as for `GET /v1/why`. Default: all services.',
+      ),
+      probe: params.flag.describe('Also probes the services and servers.'),
+    }),
+    answer: 'HostFacts',
+    answerBytesMax: 512 * KIB,
+  },
+  'GET /v1/view': {
+    summary: 'Returns the alerts of this balancer alone, and their impact on its users.',
+    rights: ['socket', 'ring'],
+    query: z.object({
+      changed: params.subject.describe('A balancer whose own view has changed. This one then asks it.'),
+    }),
+    answer: 'BalancerView',
+    answerBytesMax: 512 * KIB,
+    isForBalancers: true,
   },
   'GET /v1/own-traffic': {
     summary: 'Returns one second of the traffic of this balancer alone, for the other balancers.',

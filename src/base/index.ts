@@ -9,6 +9,26 @@ export {
   isPrivate,
   parseHostPort,
 } from './address.ts'
+export {
+  type Advice,
+  type AlertType,
+  type AlertTypes,
+  type ByFields,
+  DOCTOR,
+  has,
+  is,
+  isAtLeast,
+  type Level,
+  LEVELS,
+  NO_ANSWER,
+  ofPool,
+  type ProvenImpact,
+  shell,
+  type Title,
+  type Topic,
+  UNWRITABLE_DISK,
+  type Words,
+} from './alert-type.ts'
 export { type Backoff, backoffMs } from './backoff.ts'
 export { type Clock, sleep, systemClock, type Timer } from './clock.ts'
 export type { Deps } from './deps.ts'
@@ -33,6 +53,7 @@ export { hintFor, nearest } from './nearest.ts'
 export { poll } from './poll.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
 export { DOWN_AFTER_MS, HOST_REPLICAS_MAX, REPLICAS_MAX } from './replica-limits.ts'
+export { age, count, ifKnown, joinNames, MISSING, say, share, size, utc } from './sentences.ts'
 export { Scope } from './scope.ts'
 export {
   hideSecrets,

@@ -68,7 +68,7 @@ export function withoutSecrets<T>(value: T, before?: string): T {
 
 /** Variables of services, keys of sticky cookies, commands that often have a token, and settings whose own name says that they are secret. */
 const SECRET_SETTING = new RegExp(
-  `(?:^|\\.)env(?:ironment)?(?:\\.|$)|\\.key$|^on_harm$|\\.failover\\.hook$|\\.from\\.command(?:\\.run)?$|(?:${WORDS})[^.]*$`,
+  `(?:^|\\.)env(?:ironment)?(?:\\.|$)|\\.key$|^notify$|\\.failover\\.hook$|\\.from\\.command(?:\\.run)?$|(?:${WORDS})[^.]*$`,
   'i',
 )
 

@@ -182,7 +182,7 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
 test('init names an address that nobody holds, and the cause', async () => {
   const routes = {
     'GET /v1/addresses': () => ({ addresses: [{ ip: '10.0.0.50', active: [] }] }),
-    'GET /v1/status': () => ({ findings: [{ code: 'vip-no-rights', sentence: 'it has no rights' }] }),
+    'GET /v1/status': () => ({ alerts: [{ code: 'vip-no-rights', sentence: 'it has no rights' }] }),
   }
   await toldBy(routes, async socket =>
     expect(await waitForActive(socket, 0)).toEqual(['no balancer holds 10.0.0.50', 'it has no rights']),

@@ -104,14 +104,14 @@ export function distrustOf(
 
 function agentCommands({
   event_handlers,
-  on_harm,
+  notify,
   acme,
   balancer,
 }: CompleteSettings): [string, Command][] {
   const handlers = event_handlers.map(handler => handler.replace(/^[^\s/=]*=/, '')) // without the filter
   return [
     ...handlers.map((line): [string, Command] => ['event_handlers', line]),
-    ['on_harm', on_harm],
+    ['notify', notify],
     ['acme.dns_hook', acme.dns_hook],
     ['balancer.haproxy', balancer?.haproxy],
     ['balancer.failover.hook', balancer?.failover.hook ?? undefined],

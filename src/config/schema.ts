@@ -195,11 +195,11 @@ export const FileSchema = z.strictObject({
   event_handlers: listOf('takes a script', line.min(1))
     .prefault([])
     .describe("Serf's event handlers, `[FILTER=]SCRIPT`."),
-  on_harm: line
+  notify: line
     .min(1, 'must not be empty')
     .optional()
     .describe(
-      'Only on balancers: a shell command that runs when `harm` has changed for 10 s, such as a mail ([dashboard.md](dashboard.md)).',
+      'Only on balancers: a shell command that runs when an error begins or ends, such as a mail ([dashboard.md](dashboard.md)).',
     ),
   stop_timeout: duration
     .optional()

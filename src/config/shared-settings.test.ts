@@ -38,7 +38,7 @@ test('commands, files and values of one host are not copied', () => {
     frontends: { http: { bind: '10.0.0.1:80', pool: 'web', tls } },
     pools: { web: { error_page: '/etc/shadow', scale: { min: 1, max: 1, command: 'id' } } },
   }
-  expect(leftOut(balancer, { acme: { dns_hook: 'id', email: 'a@b' }, on_harm: 'id' })).toEqual([
+  expect(leftOut(balancer, { acme: { dns_hook: 'id', email: 'a@b' }, notify: 'id' })).toEqual([
     'balancer.failover.hook command',
     'balancer.failover.interface host',
     'balancer.haproxy command',
@@ -51,7 +51,7 @@ test('commands, files and values of one host are not copied', () => {
     'balancer.pools.web.error_page file',
     'balancer.pools.web.scale command',
     'acme.dns_hook command',
-    'on_harm command',
+    'notify command',
   ])
 })
 
@@ -112,7 +112,7 @@ test('balancers do not differ by a written default, by order, or by what belongs
     failover: { interface: 'eth1' },
   }
   const second = { ...on('10.0.0.4'), address: ['10.0.0.51', '10.0.0.50'], failover: { drain: '1m' } }
-  expect(differingSettings(read(first, { on_harm: 'mail' }), read(second))).toEqual([])
+  expect(differingSettings(read(first, { notify: 'mail' }), read(second))).toEqual([])
 })
 
 test('the settings in which two balancers differ are named', () => {

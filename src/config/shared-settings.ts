@@ -140,14 +140,14 @@ const RULES: Readonly<Record<string, Rule>> = {
   'acme.dns_hook': { why: 'command', isNeeded: true },
   ...copied('dashboard', 'host name colour'),
   'dashboard.listen': OF_HOST,
-  on_harm: { why: 'command', comparable: nothing }, // one message may be enough
+  notify: { why: 'command', comparable: nothing }, // one message may be enough
 }
 
-const SECTIONS = ['balancer', 'acme', 'dashboard', 'on_harm'] as const
+const SECTIONS = ['balancer', 'acme', 'dashboard', 'notify'] as const
 
 /** Returns what a balancer tells the others. @param inForce the section `balancer`, which a rollback may have replaced */
 export function ownSharedSettings(
-  { acme, dashboard, on_harm, origin }: AgentConfig,
+  { acme, dashboard, notify, origin }: AgentConfig,
   inForce: { readonly settings: BalancerSettings; readonly template?: string | undefined },
 ): BalancerSettingsAnswer {
   const written: { readonly acme?: object; readonly dashboard?: object } = origin.settings
@@ -158,7 +158,7 @@ export function ownSharedSettings(
       balancer: settings.source,
       acme: written.acme && acme,
       dashboard: written.dashboard && { ...page, listen: listen && formatAddress(listen) },
-      on_harm,
+      notify,
     },
     template: template && createHash('sha256').update(template).digest('hex'),
   }

@@ -34,7 +34,7 @@ const MAP_POOLS_MAX = 3
 const OPEN_MAX = 4
 /** The figures of a site are means of this time, or those of a small one would jump between 0 and 1. */
 const MEAN_MS = 10_000
-/** The agent's limit for the harm `users`. A site with fewer failures is not the reason for a red page. */
+/** The agent's limit for the status `outage`. A site with fewer failures is not the reason for a red page. */
 const HURT_SHARE = 0.05
 
 export const hasManySites = computed(() => (report.value?.pools.length ?? 0) > MAP_POOLS_MAX)
@@ -52,22 +52,20 @@ const newSamples = computed(() =>
 export const mayMute = computed(
   () =>
     isLive.value &&
-    report.value?.verdict.harm === 'reserve' &&
+    report.value?.summary.status === 'degraded' &&
     newSamples.value.every(({ total }) => !isBad(total)),
 )
 
 /** A mute is for the words of a trouble. So it ends when one more server gets that trouble. */
-export function isMuted(trouble: string): boolean {
-  return mayMute.value && (mutes.value[trouble] ?? 0) > shownMinuteMs.value
+export function isMuted(title: string): boolean {
+  return mayMute.value && (mutes.value[title] ?? 0) > shownMinuteMs.value
 }
 
 /** A trouble names only the first of its servers. The others have the same note. */
 const mutedNotes = computed(() => {
   if (report.value === undefined) return []
-  const { verdict, problems, pools } = report.value
-  const ids = [verdict, ...problems]
-    .filter(({ trouble }) => isMuted(trouble))
-    .map(({ server }) => server)
+  const { summary, alerts, pools } = report.value
+  const ids = [summary, ...alerts].filter(({ title }) => isMuted(title)).map(({ server }) => server)
   return pools.flatMap(({ servers }) =>
     servers.filter(({ id }) => ids.includes(id)).map(({ note }) => note),
   )
@@ -125,7 +123,7 @@ function siteOf(pool: ReportPool): Site {
   const isBackedUp = ready.length > 0 && ready.every(({ isBackup }) => isBackup)
   const isServing = ready.length > 0 && !isBackedUp && failed + waiting === 0
   const site = (level: Site['level'], state: string) => ({ pool, level, state, isServing })
-  const bad = report.value?.verdict.harm === 'users' ? 'hurt' : 'look'
+  const bad = report.value?.summary.status === 'outage' ? 'hurt' : 'look'
   const count = servers.length === 0 ? 'no server' : `${ready.length} of ${servers.length} in traffic`
   if (waiting > 0)
     return site(bad, `${ready.length === 0 ? 'no server, ' : ''}${amount(waiting)} waiting`)

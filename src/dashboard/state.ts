@@ -34,7 +34,7 @@ export const wantedMs = signal<number>()
 /** The agent's answer about a chosen time. */
 export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
-/** The view below the headline. `site` is the name of a pool. Empty: the overview. */
+/** The view below the summary. `site` is the name of a pool. Empty: the overview. */
 export interface Place {
   readonly site?: string | undefined
   readonly view?: 'hosts' | undefined
@@ -72,11 +72,11 @@ export const traffic = computed((): TrafficSample | undefined => {
 })
 /** True in the first second of a trouble. The sample can lack a crashed server then, so the rates do not add up. */
 export const isTroubleNew = computed(() => {
-  const { harm, sinceMs = 0 } = report.value?.verdict ?? {}
-  return !past.value && harm !== 'none' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
+  const { status, sinceMs = 0 } = report.value?.summary ?? {}
+  return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
 })
 /** The class for figures of requests that fail or wait. */
-export const badClass = computed(() => (report.value?.verdict.harm === 'users' ? 'hurt' : 'look'))
+export const badClass = computed(() => (report.value?.summary.status === 'outage' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` in whole minutes, for views that need not change each second. */
 export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)

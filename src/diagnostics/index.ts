@@ -1,17 +1,18 @@
 /**
  * diagnostics: finds what is wrong, and whether users have noticed. It only reads; it changes nothing.
  *
- * The outcome of requests decides the verdict. Facts become findings, which explain it:
+ * There are three stages. Facts become alerts. The outcome of requests decides the status, and alerts explain it.
  * - `drivers/`: the network link, and the files that tell when an agent last ran.
- * - `findings/`: `rules.ts` finds codes in the facts. `diagnoses/` has one row for each code, with all its words.
- * - `traffic/`: watches the samples of `metrics` for troubles, keeps them for a week, and adds up those of all balancers.
+ * - `alerts/`: `rules.ts` finds alerts in the facts, and `alerts.ts` joins them with those that other modules raise.
+ * - `traffic/`: watches the samples of `metrics`, keeps them for a week, and adds up those of all balancers.
  * - `why/`: collects the facts, also from other agents, and answers `muster why`, `doctor` and `status`.
- * - `report/`: on a balancer, judges the harm to users, and keeps the report for the dashboard.
+ * - `report/`: on a balancer, finds the impact on users, keeps the report for the dashboard, and notifies.
  */
-export { askForVerdict } from './report/other-balancers.ts'
+export type { RaisedAlert } from './alerts/facts.ts'
+export { askForSummary } from './report/other-balancers.ts'
 export { recentFailureOf, replacementOf } from './why/local-facts.ts'
 export { OtherAgents } from './why/other-agents.ts'
-export { answerWhy } from './why/query.ts'
+export { answerFacts } from './why/own-facts.ts'
 export { scaleList } from './why/scale.ts'
 export { SinkWatch } from './why/sinks.ts'
 export { quickReport, whyReport } from './why/why.ts'

@@ -15,7 +15,7 @@ export const RECORD_KINDS = [
   'outlier',
   'check',
   'agent',
-  'harm',
+  'status',
   'scale',
   'address',
 ] as const
@@ -168,12 +168,12 @@ export interface AgentEntry {
   readonly missing?: number
 }
 
-/** The headline of the site changed. The fields are those of the API's `Verdict`. */
-export interface HarmEntry {
-  readonly kind: 'harm'
-  readonly harm: 'none' | 'reserve' | 'users' | 'unknown'
-  readonly trouble: string
-  readonly users: string
+/** The summary of the site changed. The fields are those of the API's `Summary`. */
+export interface StatusEntry {
+  readonly kind: 'status'
+  readonly status: 'ok' | 'degraded' | 'outage' | 'unknown'
+  readonly title: string
+  readonly impact: string
   readonly detail: string
   readonly sinceMs?: number | undefined
 }
@@ -202,7 +202,7 @@ export interface AddressEntry {
 
 /** A record before the journal has given it an index and a time. */
 export type JournalEntry =
-  | HarmEntry
+  | StatusEntry
   | ScaleEntry
   | AddressEntry
   | MemberEntry

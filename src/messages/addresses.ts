@@ -1,7 +1,7 @@
 /** The sentences about shared addresses. They follow the rules of `sentences.ts`. */
 import type { Move, Obstacle, Role, Health } from '../vip/index.ts'
 import type { AddressMessage, Sentences } from './codes.ts'
-import { age, count, ifKnown, quoteLine, say } from './text.ts'
+import { age, count, ifKnown, quoteLine, say } from '../base/index.ts'
 
 /** A balancer's part in an address, as the API tells it. */
 interface Balancer {

@@ -1,7 +1,7 @@
 /** Reasons, warnings and refusals as codes with fields. `sentences.ts` has each code's sentence. */
 import type { CertificateStatus } from '../acme/index.ts'
 import type { TemporaryStorage } from '../base/index.ts'
-import type { NotableVisitors, HaproxyProblem } from '../haproxy/index.ts'
+import type { HaproxyProblem } from '../haproxy/index.ts'
 import type { Reason } from '../pool/index.ts'
 import type { SerfWarning } from '../serf/index.ts'
 import type {
@@ -278,24 +278,6 @@ export type EngineWarning = { readonly pool: string } & (
     ))
 )
 
-/** Why some requests of a pool have ended early. */
-export interface RequestCause {
-  readonly code:
-    | 'request-crashes'
-    | 'request-timed-out'
-    | 'upload-timed-out'
-    | 'answer-timed-out'
-    | 'answer-refused'
-    | 'answer-broken'
-    | 'call-failed'
-    | 'request-abandoned'
-  readonly pool: string
-  /** For example `GET /export`. The most frequent is first. */
-  readonly requests: readonly string[]
-  /** The shortest duration of these requests. */
-  readonly tookMs: number
-}
-
 /** A trouble that a part of the agent has noticed. A rule in `diagnostics` turns it into a finding. */
 export type Warning =
   | AddressProblem
@@ -373,20 +355,7 @@ export type Warning =
   | { readonly code: 'disk-full'; readonly path: string }
   /** The engine does not tell which containers run. */
   | { readonly code: 'containers-unseen'; readonly problem: string }
-  /** Numbers of the last 10 s. */
-  | {
-      readonly code: 'requests-fail'
-      readonly pool: string
-      readonly failed: number
-      readonly cause?: RequestCause | undefined
-    }
-  | RequestCause
   | SinkWarning
-  | ({ readonly code: 'connections-full' } & NonNullable<NotableVisitors['full']>)
-  /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */
-  | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }
-  /** All servers of the pool have reached their `maxconn`. */
-  | { readonly code: 'requests-queue'; readonly pool: string; readonly queued: number }
   /** The pool has more than one `scale`. All of `services` get the number of `first`, or of the pool's own `scale`. */
   | {
       readonly code: 'scale-conflict'
@@ -396,10 +365,6 @@ export type Warning =
     }
   /** A pool has `min: 0`, but its requests cannot wait for a start. */
   | { readonly code: 'cannot-hold'; readonly pool: string }
-  /** The site was busy with `rate` requests a second, and suddenly gets none. */
-  | { readonly code: 'no-requests'; readonly rate: number }
-  /** This balancer reaches nobody. Without `isLinkDown`, no server and no other balancer answers. */
-  | { readonly code: 'cut-off'; readonly isLinkDown: boolean }
   /** The clock of the balancer `ahead` shows a later time than that of `behind`. */
   | {
       readonly code: 'clock-differs'
@@ -414,8 +379,6 @@ export type Warning =
       readonly host: string
       readonly until: string
     }
-  /** Another balancer sees more harm than this one. */
-  | { readonly code: 'other-balancer'; readonly balancer: string; readonly trouble: string }
   | BalancerProblem
   /** Another balancer has other values in the settings `paths`. `isSharing`: one of the two has a shared address. */
   | {

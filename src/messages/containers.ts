@@ -1,6 +1,6 @@
 /** The sentences that say why a container with labels gets no requests. They follow its name. */
 import type { ContainerReason, Sentences } from './codes.ts'
-import { ifKnown, quoteLine, say } from './text.ts'
+import { ifKnown, quoteLine, say } from '../base/index.ts'
 
 export const CONTAINER_SENTENCES: Sentences<ContainerReason, 'code'> = {
   'container-off': 'its label traefik.enable switches it off',

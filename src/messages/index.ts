@@ -23,7 +23,6 @@ export {
   isCertificateMessage,
   isAdmissionRefusal,
   type PoolBelowMinimum,
-  type RequestCause,
   type Rollout,
   type ScaleReason,
   type ServerCounts,
@@ -42,7 +41,7 @@ export {
   share,
   toOneLine,
   utc,
-} from './text.ts'
+} from '../base/index.ts'
 export { logWithSentences, reasonFields, toSentence } from './to-sentence.ts'
 export {
   type Absence,

@@ -7,7 +7,7 @@ import type { Detection } from '../pool/index.ts'
 import { ADDRESS_SENTENCES } from './addresses.ts'
 import type { CodedMessage, Sentences, TrafficNeed } from './codes.ts'
 import { CONTAINER_SENTENCES } from './containers.ts'
-import { age, count, ifKnown, quoteLine, say, share, size, utc } from './text.ts'
+import { age, count, ifKnown, quoteLine, say, share, size, utc } from '../base/index.ts'
 import type { ReplaceCause } from '../supervisor/index.ts'
 import type { Cause } from '../placement/index.ts'
 
@@ -295,44 +295,16 @@ export const REASONS: Sentences<CodedMessage, 'code'> = {
   'containers-unseen': ({ problem }) =>
     say`this agent cannot see which containers run now, and uses those that it knows: ${problem}`,
 
-  'requests-fail': ({ failed, pool }) =>
-    say`${count(failed, 'request')} for pool ${pool} failed in the last 10 s; to see which: muster logs access`,
-  'request-crashes': ({ requests, pool }) =>
-    say`${requests} may crash the servers of pool ${pool}: twice, a server closed the connection without an answer. Muster does not repeat such a request for ten minutes`,
-  'request-timed-out': ({ requests, tookMs, pool }) =>
-    say`${requests} got no answer in ${age(tookMs)}, so the client got a 504. If the application needs longer, raise balancer.pools.${pool}.timeouts.server`,
-  'answer-timed-out': ({ requests, tookMs, pool }) =>
-    say`${requests} was cut after ${age(tookMs)}, because the server paused in its answer. For longer pauses, raise balancer.pools.${pool}.timeouts.server`,
-  'answer-refused': ({ requests, pool }) =>
-    say`${requests} got a 502, because HAProxy refused the answer. If its headers have more than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
-  'upload-timed-out': ({ requests, tookMs, pool }) =>
-    say`${requests} got a 504 after ${age(tookMs)}: the client stopped sending its upload, or the server did not answer. If the application needs longer, raise balancer.pools.${pool}.timeouts.server`,
-  'answer-broken': ({ requests }) => say`The server broke off its answer to ${requests}`,
-  'call-failed': ({ requests }) =>
-    say`The server answered ${requests} with a gRPC error. muster logs access shows its grpc-status`,
-  'request-abandoned': ({ requests, tookMs }) =>
-    say`Clients gave up on ${requests} after ${age(tookMs)} without an answer. The application hangs, or is too slow`,
-  'connections-full': ({ used, max, largest }) =>
-    say`HAProxy has ${used} of its ${max} connections${ifKnown`, and ${largest?.address} has ${largest?.connections} of them`}. An address gets no more connections than are free, unless it is in balancer.trusted_proxies. If these are your users, raise balancer.max_connections`,
-  'unlisted-proxy': ({ addresses }) =>
-    say`most requests come with X-Forwarded-For, from ${addresses}. Muster ignores that header, so applications see the sender as the visitor. If the sender is your own proxy or CDN, add its addresses to balancer.trusted_proxies`,
-  'requests-queue': ({ pool, queued }) =>
-    say`all servers of pool ${pool} are full, and its queue has ${count(queued, 'request')}; add servers. If they can take more, raise max_connections or concurrency`,
   'scale-conflict': ({ pool, first, services }) =>
     first === undefined
       ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
       : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
   'cannot-hold': ({ pool }) =>
     say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
-  'cut-off': ({ isLinkDown }) =>
-    say`this balancer is cut off from the network: ${isLinkDown ? 'its interface is down, or has no cable' : 'no server and no other balancer answers it'}. Check the cable and the switch`,
   'clock-differs': ({ ahead, behind, differenceMs }) =>
     say`the clock of ${ahead} is ${age(differenceMs)} ahead of that of ${behind}. Muster judges certificates by the earlier one. Set the wrong clock`,
   'certificate-stale': ({ balancer, host, until }) =>
     say`the last certificate that ${balancer} had for ${host} has expired at ${utc(until)}. Its agent does not answer, so its HAProxy may still show that certificate`,
-  'no-requests': ({ rate }) =>
-    say`no requests arrive; before, ${rate} arrived each second. Unless a load test has ended, check DNS, the firewall and the network in front of the balancers`,
-  'other-balancer': ({ balancer, trouble }) => say`${balancer} reports: ${trouble}`,
 
   // These are sentences of their own, after the number.
   'scale-by-hand': ({ name }) => say`Set by hand, until: muster scale ${name} --auto`,

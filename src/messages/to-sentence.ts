@@ -3,7 +3,7 @@ import type { DriftReport, MissingSetting } from '../haproxy/index.ts'
 import type { Detection } from '../pool/index.ts'
 import type { CodedMessage } from './codes.ts'
 import { DRIFTS, DETECTIONS, REASONS, SETTINGS } from './sentences.ts'
-import { ifKnown, quoteLine } from './text.ts'
+import { ifKnown, quoteLine } from '../base/index.ts'
 
 type Message = CodedMessage | Detection | MissingSetting | Pick<DriftReport, 'outcome'>
 type Fields = Readonly<Record<string, unknown>>

@@ -1,6 +1,6 @@
 /** Words about failed requests, and about what the figures of traffic lack. */
 import { formatAge } from '../base/index.ts'
-import { joinNames } from './text.ts'
+import { joinNames } from '../base/index.ts'
 
 const FAILURES = {
   'server-error': 'the server answered with an error',

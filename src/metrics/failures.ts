@@ -45,8 +45,8 @@ const CODES: Readonly<Record<string, FailureCode>> = {
 export const GRPC_FAULTS = [2, 13, 14, 15]
 
 const SERVER_LENGTH_MAX = 256
-const whole = z.int().min(0)
-const shown = z
+export const whole = z.int().min(0)
+export const shown = z
   .string()
   .refine(text => text.length <= PATH_LENGTH_MAX && text.search(ODD_CHARACTERS) < 0)
 
@@ -103,16 +103,20 @@ export function isFailedCall({ status, grpcStatus }: AccessRecord): boolean {
 export function failureOf(request: AccessRecord, count = 1): Failure | undefined {
   const code = codeOf(request)
   if (code === undefined) return undefined
-  const { status, method, path, server, atMs } = request
+  const { status, server, atMs } = request
   return {
     code,
     status: status < 100 || code === 'given-up' ? undefined : status,
-    method: METHODS.includes(method) ? method : ANY,
-    path: shownPath(path),
+    ...shownRequest(request),
     server,
     count,
     lastMs: atMs,
   }
+}
+
+/** Returns the method and the path without the parts that may be secret. */
+export function shownRequest({ method, path }: AccessRecord): Pick<Failure, 'method' | 'path'> {
+  return { method: METHODS.includes(method) ? method : ANY, path: shownPath(path) }
 }
 
 /**

@@ -30,3 +30,4 @@ export {
   type ServerSample,
 } from './sample.ts'
 export { NO_TRAFFIC, RECENT_REQUESTS_MIN, type Series } from './series.ts'
+export { mergeSlowPaths, type SlowPath, SlowPathJson, slowPathJson } from './slow-paths.ts'

@@ -1,9 +1,10 @@
 import { groupBy, sumOf } from '../base/index.ts'
 import type { AccessRecord, BackendTotals, Balancer } from '../haproxy/index.ts'
 import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
-import { failureOf, isAbandoned, isFailedCall, mergeFailures } from './failures.ts'
+import { failureOf, isAbandoned, isFailedCall, mergeFailures, shownRequest } from './failures.ts'
 import { bucketOf } from './histogram.ts'
 import type { PoolSample, Sample, TimedAnswer } from './sample.ts'
+import { SLOW_MS } from './slow-paths.ts'
 
 export interface PoolSamplerDeps {
   readonly balancer: Pick<Balancer, 'counters' | 'countWaiting' | 'poolOfBackend'>
@@ -161,9 +162,11 @@ function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
   return [...groupBy(answered, ({ pool }) => pool)].flatMap(([backend, requests]) => {
     const pool = poolOf(backend)
     if (pool === undefined) return []
-    return requests.map(({ address, durationMs, bodyMs = 0 }) => {
+    return requests.map(request => {
+      const { address, durationMs, bodyMs = 0 } = request
       const ms = Math.max(0, durationMs - bodyMs)
-      return { pool, address, ms, bucket: bucketOf(ms), weight: all.weight }
+      const slow = ms >= SLOW_MS ? shownRequest(request) : undefined
+      return { pool, address, ms, slow, bucket: bucketOf(ms), weight: all.weight }
     })
   })
 }

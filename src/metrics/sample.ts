@@ -146,6 +146,8 @@ export interface TimedAnswer {
   readonly address: string | undefined
   readonly ms: number
   readonly bucket: number
+  /** The method and the path. Only for a slow answer. */
+  readonly slow?: Pick<Failure, 'method' | 'path'> | undefined
   readonly weight: number
 }
 

@@ -47,3 +47,9 @@ export type DemandTrouble =
   | 'no-help'
   /** On every host, the replicas wait for a processor. Only another host can help. */
   | 'hosts-busy'
+
+/** Names a deploy as the reason. The rule's last second cannot: the deploy may have ended since then. */
+export function duringDeploy<T extends Pick<Demand, 'reason'>>(demand: T): T {
+  const { code } = demand.reason
+  return code === 'fixed' || code === 'asleep' ? demand : { ...demand, reason: { code: 'deploy' } }
+}

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest'
+import { duringDeploy } from './demand.ts'
 import { seededRandom } from '../base/index.ts'
 import { type Advice, type RuleSettings, ScalingRule, type Second } from './rule.ts'
 
@@ -169,7 +170,8 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     const site = settled(kind, { downAfterMs: 30_000 })
     Object.assign(site, { rate: 20, weight: 3, more: { isDeploying: true } })
     expect(new Set(site.run(300))).toEqual(new Set([5]))
-    expect(site.advice.reason).toEqual({ code: 'deploy' })
+    expect(duringDeploy(site.advice).reason).toEqual({ code: 'deploy' })
+    expect(site.advice.reason.code, 'the reason ends with the deploy').not.toBe('deploy')
     Object.assign(site, { rate: 80, weight: 1, more: {} })
     expect(new Set(site.run(100))).toEqual(new Set([5]))
   })

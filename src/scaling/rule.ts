@@ -138,8 +138,7 @@ export class ScalingRule {
 
     this.#waitSeconds = this.#doRequestsWait(mean, second, settings) ? this.#waitSeconds + 1 : 0
     const troubles = this.#troubles(second, settings, isFull)
-    const held = isDeploying ? 'deploy' : isOutage ? 'failing' : undefined
-    const reason = this.#reason(Math.max(need, inUse), settings, held, troubles)
+    const reason = this.#reason(Math.max(need, inUse), settings, isOutage, troubles)
     const figures = { need, ready: second.ready, requestsPerSecond: mean.arrived }
     return { min, max, wanted: this.#wanted, ...figures, reason, troubles }
   }
@@ -237,12 +236,12 @@ export class ScalingRule {
   #reason(
     need: number,
     { min, max, downAfterMs, sleepAfterMs = 0 }: RuleSettings,
-    held: 'deploy' | 'failing' | undefined,
+    isOutage: boolean,
     troubles: readonly DemandTrouble[],
   ): DemandReason {
     if (min === max) return { code: 'fixed' }
     if (this.#wanted === 0) return { code: 'asleep' }
-    if (held !== undefined) return { code: held }
+    if (isOutage) return { code: 'failing' }
     if (troubles.includes('no-help')) return { code: 'no-help' }
     if (need > max) return { code: 'max' }
     if (this.#wanted <= Math.ceil(need)) return { code: 'traffic' }

@@ -11,7 +11,7 @@ import type { Balancer, ServerStatus } from '../haproxy/index.ts'
 import type { Warning } from '../messages/index.ts'
 import { type Metrics, NO_REQUESTS, type Sample, type ServerSample } from '../metrics/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
-import type { Demand } from './demand.ts'
+import { type Demand, duringDeploy } from './demand.ts'
 import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
 import { isUsed, PoolScaler } from './pool-scaler.ts'
@@ -69,7 +69,11 @@ export class Scaling {
 
   /** Has each pool with its own `scale`, and each whose service has `min` below `max`, once HAProxy has answered. */
   demands(): readonly Demand[] {
-    return [...this.#scalers.values()].flatMap(scaler => scaler.demand() ?? [])
+    return [...this.#scalers.values()]
+      .flatMap(scaler => scaler.demand() ?? [])
+      .map(demand =>
+        this.#deps.isDeploying(demand.service ?? demand.pool) ? duringDeploy(demand) : demand,
+      )
   }
 
   /** Reports a change of `demands`, except of their measured figures. @returns a function that ends the reports */

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import {
   axeFindings,
   type Browser,
-  headlineOn,
+  summaryOn,
   type Page,
   PHONE,
   startBrowser,
@@ -31,20 +31,20 @@ afterAll(() => browser.close())
 
 interface Shown {
   readonly atMs: number
-  readonly headline: string
+  readonly summary: string
   readonly detail: string
   readonly isRed: boolean
 }
 
-/** Notes each headline of the page, also one that stays only for a moment. */
+/** Notes each summary of the page, also one that stays only for a moment. */
 async function follow(page: Page): Promise<() => Promise<Shown[]>> {
   await page.evaluate(`{
     window.shown = []
     const note = () => {
-      const [headline, detail = ''] = ['h1', '.detail'].map(part => document.querySelector(part)?.textContent.trim())
+      const [summary, detail = ''] = ['h1', '.detail'].map(part => document.querySelector(part)?.textContent.trim())
       const last = shown.at(-1)
-      if (last?.headline === headline && last.detail === detail) return
-      shown.push({ atMs: Date.now(), headline, detail, isRed: document.querySelector('.verdict.users') !== null })
+      if (last?.summary === summary && last.detail === detail) return
+      shown.push({ atMs: Date.now(), summary, detail, isRed: document.querySelector('.summary.outage') !== null })
     }
     new MutationObserver(note).observe(document.body, { subtree: true, childList: true, characterData: true })
     note()
@@ -52,9 +52,9 @@ async function follow(page: Page): Promise<() => Promise<Shown[]>> {
   return () => page.evaluate<Shown[]>('shown')
 }
 
-const untilHeadline = (page: Page, words: RegExp) =>
+const untilSummary = (page: Page, words: RegExp) =>
   eventually(
-    () => headlineOn(page),
+    () => summaryOn(page),
     text => words.test(text),
   )
 
@@ -71,11 +71,11 @@ async function checkViews(page: Page, name: string): Promise<void> {
   await page.setViewportSize(WIDE.viewport)
 }
 
-test('the headline names a server that keeps crashing, and agrees with the load', () =>
+test('the summary names a server that keeps crashing, and agrees with the load', () =>
   checkTrouble('crash loop', false))
 
 test.each(Object.keys(TROUBLES))(
-  'the headline is true, and agrees with the load: %s',
+  'the summary is true, and agrees with the load: %s',
   { tags: ['long', 'endurance'] },
   name => checkTrouble(name, true),
 )
@@ -92,11 +92,11 @@ async function checkTrouble(name: string, isThorough: boolean): Promise<void> {
   )
   await trouble.cause(shop)
 
-  const fits = ({ headline, detail }: Shown) =>
-    trouble.headline.test(headline) && (trouble.detail?.test(detail) ?? true)
+  const fits = ({ summary, detail }: Shown) =>
+    trouble.summary.test(summary) && (trouble.detail?.test(detail) ?? true)
   const shown = await eventually(allShown, all => all.some(fits))
-  const { headline, isRed } = shown.find(fits) as Shown
-  if (trouble.harm !== undefined) expect(isRed).toBe(trouble.harm === 'users')
+  const { summary, isRed } = shown.find(fits) as Shown
+  if (trouble.status !== undefined) expect(isRed).toBe(trouble.status === 'outage')
   const { next } = trouble
   if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
   if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
@@ -105,18 +105,18 @@ async function checkTrouble(name: string, isThorough: boolean): Promise<void> {
   const confirmed = (await trouble.confirm?.(shop)) ?? ''
   await shop.load.stop()
   const failed = shop.failedCount()
-  // Requests that never reach HAProxy cannot be counted. The headline says that none gets through.
+  // Requests that never reach HAProxy cannot be counted. The summary says that none gets through.
   const isCountable = name !== 'HAProxy killed'
   const countIn = (text: string) => Number(/(\d+) requests? failed/.exec(text)?.[1] ?? 0)
   const last = await eventually(
-    () => headlineOn(page),
+    () => summaryOn(page),
     text => !isCountable || countIn(text) === failed,
     100,
     isThorough ? 10_000 : undefined,
   )
   if (failed > 0) expect(last).not.toMatch(/not affected|All is well/)
   if (!isThorough) return
-  console.log(`${name}: "${headline}" At the end, with ${failed} failed: "${last}" ${confirmed}`)
+  console.log(`${name}: "${summary}" At the end, with ${failed} failed: "${last}" ${confirmed}`)
 }
 
 test('the slider and muster history --at say what the page showed live', { tags: 'long' }, async () => {
@@ -137,23 +137,23 @@ test('the slider and muster history --at say what the page showed live', { tags:
   await pick()
   await checkViews(page, 'two troubles')
   shop.setFault('web-1', 'errors')
-  await untilHeadline(page, /requests failed/)
+  await untilSummary(page, /requests failed/)
   await pick()
   for (const server of ['web-1', 'web-2', 'web-3'] as const) shop.setFault(server, '')
   await shop.tier.ask(shop.lb, 'restart', 'web', '--on', 'web-2')
-  await untilHeadline(page, /It is over/)
+  await untilSummary(page, /It is over/)
   await pick()
   await checkViews(page, 'over')
 
   const live = await allShown()
   for (const atMs of moments) {
-    // A headline needs a moment to reach the browser, so two can be right at a change.
+    // A summary needs a moment to reach the browser, so two can be right at a change.
     const indexAt = (ms: number) => live.findLastIndex(seen => seen.atMs <= ms)
-    const showed = live.slice(indexAt(atMs), indexAt(atMs + 200) + 1).map(({ headline }) => headline)
+    const showed = live.slice(indexAt(atMs), indexAt(atMs + 200) + 1).map(({ summary }) => summary)
     await page.evaluate(`location.hash = 'at=${atMs}'`)
     await page.getByText('this page said').waitFor()
     const inSlider = await eventually(
-      () => headlineOn(page),
+      () => summaryOn(page),
       text => showed.includes(text),
       100,
       10_000,
@@ -171,7 +171,7 @@ test('a wanted drain does not hide a trouble, and is not part of it', { tags: 'l
   await using page = await shop.openPage(browser)
   await shop.tier.ask(shop.lb, 'drain', 'web-1', '--reason', 'new kernel')
   shop.setFault('web-3', 'check-fails')
-  await untilHeadline(page, /^web-3 fails the health check\. Users are not affected\.$/)
+  await untilSummary(page, /^web-3 fails the health check\. Users are not affected\.$/)
   await page.getByText('web-1 is drained').waitFor()
   if (PICTURES) await sleep(systemClock, SETTLE_MS)
   await checkViews(page, 'drain and trouble')
@@ -192,20 +192,20 @@ test('an open page says that its agent is gone, and is right again soon after th
   } as const
   for (const [how, [end, words]] of Object.entries(ends)) {
     await end()
-    const said = await untilHeadline(page, words)
+    const said = await untilSummary(page, words)
     await checkViews(page, `agent ${how} here`)
     shop.lb = shop.tier.startAgain('lb', 1)
     await eventually(
-      () => shop.verdict().catch(() => undefined),
-      verdict => verdict !== undefined,
+      () => shop.summary().catch(() => undefined),
+      summary => summary !== undefined,
     )
-    await untilHeadline(page, /^All is well/)
+    await untilSummary(page, /^All is well/)
     console.log(`${how}: "${said}"`)
   }
   await shop.tier.signal('lb', 'STOP')
-  await untilHeadline(page, ends.killed[1])
+  await untilSummary(page, ends.killed[1])
   await shop.tier.signal('lb', 'CONT')
-  await untilHeadline(page, /^All is well/)
+  await untilSummary(page, /^All is well/)
   expect(shop.failedCount()).toBe(0)
 })
 
@@ -268,7 +268,7 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   await shop.load.stop()
   await using page = await shop.openPage(browser)
   shop.setFault('web-2', 'exit')
-  await untilHeadline(page, /^web-2 has ended\./)
+  await untilSummary(page, /^web-2 has ended\./)
   const words = /ended .* ago: exit status 0; .* To start it: muster restart web --on web-2/
   await page.locator('.card .lead', { hasText: words }).waitFor()
   expect(await shop.tier.ask(shop.lb, 'status')).toMatch(words)

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import {
   axeFindings,
   type Browser,
-  headlineOn,
+  summaryOn,
   openPage,
   type Page,
   PHONE,
@@ -29,9 +29,9 @@ beforeAll(async () => {
 })
 afterAll(() => browser.close())
 
-const untilHeadline = (page: Page, start: string) =>
+const untilSummary = (page: Page, start: string) =>
   eventually(
-    () => headlineOn(page),
+    () => summaryOn(page),
     text => text.startsWith(start),
     20,
   )
@@ -72,7 +72,7 @@ for (const [state, report] of Object.entries(REPORTS))
 test('the page shows a second trouble, foreign texts as short plain text, and 200 servers as dots', async () => {
   await using agent = await ScriptedAgent.start(REPORTS.troubles)
   await using page = await openPage(browser, agent.link())
-  expect(await page.locator('.problems li > :not(.mark, .mute)').allInnerTexts()).toEqual([
+  expect(await page.locator('.alerts li > :not(.mark, .mute)').allInnerTexts()).toEqual([
     'the certificate of shop.example ends in 3 days.',
     'api-1 answers slowly.',
   ])
@@ -93,14 +93,14 @@ test('the page shows a second trouble, foreign texts as short plain text, and 20
   await page.goBack()
 
   agent.show(REPORTS.bad)
-  await untilHeadline(page, '<img src=x')
+  await untilSummary(page, '<img src=x')
   const text = await page.locator('body').innerText()
   expect(text.replace(/\s/g, '')).not.toMatch(/[\p{C}]|W{1001}/u)
   expect(await page.locator('img').count()).toBe(0)
-  expect(await headlineOn(page)).toMatch(/… Users are not affected.$/)
+  expect(await summaryOn(page)).toMatch(/… Users are not affected.$/)
 
   agent.show(REPORTS.large)
-  await untilHeadline(page, CRASHING)
+  await untilSummary(page, CRASHING)
   expect(await page.locator('.server b').allInnerTexts()).toEqual(['web-2', 'web-77', 'api-1'])
   expect(await page.locator('.dots button').count()).toBe(198)
 })
@@ -120,7 +120,7 @@ test('of 30 sites, those in trouble are first, and one click shows which request
   ])
   expect(await page.locator('.labels').innerText()).toMatch(/^vault.example.org has no route.*sso@file/)
   expect(await page.locator('main').innerText()).not.toContain('site_')
-  expect(await page.locator('.problems').count()).toBe(0) // the refusal is told once
+  expect(await page.locator('.alerts').count()).toBe(0) // the refusal is told once
 
   await page.getByRole('searchbox').fill('gitea') // a Compose service
   expect(await page.locator('.server b').allInnerTexts()).toEqual([
@@ -147,7 +147,7 @@ test('of 30 sites, those in trouble are first, and one click shows which request
 test('the search finds a container from each view', { tags: 'long' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS['sites in trouble'])
   await using page = await openPage(browser, `${agent.link()}&view=hosts`)
-  await page.locator('.problems', { hasText: 'vault is refused' }).waitFor()
+  await page.locator('.alerts', { hasText: 'vault is refused' }).waitFor()
   await page.getByRole('searchbox').fill('wiki-web')
   await page.getByText('No host is found.').waitFor()
   await page.locator('.elsewhere').getByText('wiki.example.org').click()
@@ -180,24 +180,24 @@ test('a mute takes the colour from one trouble, and does not hold while requests
   await using page = await openPage(browser, agent.link())
   await button(page, 'Mute').click()
   await page.reload()
-  await page.locator('.verdict.muted').waitFor()
-  expect(await headlineOn(page)).toBe(CRASHING)
+  await page.locator('.summary.muted').waitFor()
+  expect(await summaryOn(page)).toBe(CRASHING)
   expect(agent.actions).toEqual([])
 
-  const { verdict, pools } = REPORTS.crashing
+  const { summary, pools } = REPORTS.crashing
   agent.show({
     ...REPORTS.crashing,
-    verdict: { ...verdict, trouble: 'web-2 and web-3 keep crashing.' },
+    summary: { ...summary, title: 'web-2 and web-3 keep crashing.' },
   })
-  await page.locator('.verdict.reserve').waitFor()
+  await page.locator('.summary.degraded').waitFor()
   agent.show(REPORTS.crashing)
-  await page.locator('.verdict.muted').waitFor()
+  await page.locator('.summary.muted').waitFor()
   const failing = pools.map(pool => ({
     ...pool,
     servers: pool.servers.map(server => ({ ...server, ...erring })),
   }))
   agent.show({ ...REPORTS.crashing, pools: failing })
-  await page.locator('.verdict.reserve').waitFor()
+  await page.locator('.summary.degraded').waitFor()
   expect(await page.locator('.mute').count()).toBe(0)
 })
 
@@ -283,39 +283,39 @@ test('the past is a quote without buttons, and a link can name it', { tags: 'lon
     timezoneId: 'UTC',
   })
   await page.getByText('At 14:02:12 this page said').waitFor()
-  expect(await headlineOn(page)).toBe(CRASHING)
+  expect(await summaryOn(page)).toBe(CRASHING)
   expect(await page.locator('.action').count()).toBe(0)
 
   const timeSlider = page.getByRole('slider', { name: 'as it was' })
   await timeSlider.press('PageDown')
-  await untilHeadline(page, 'All is well.')
+  await untilSummary(page, 'All is well.')
   expect(page.url()).toMatch(/\/#at=\d+$/)
   expect(await page.title()).toBe(`${CRASHING} · shop`)
   await timeSlider.press('Home')
-  await untilHeadline(page, 'Nothing is known of 13:0')
+  await untilSummary(page, 'Nothing is known of 13:0')
   expect(await flawsOf(page)).toEqual([])
   await page.getByText('Back to live').click()
-  await untilHeadline(page, CRASHING)
+  await untilSummary(page, CRASHING)
   expect(page.url()).toMatch(/\/$/)
 })
 
-test('no calm headline stays while the agent is frozen or restarts', { tags: 'long' }, async () => {
+test('no calm summary stays while the agent is frozen or restarts', { tags: 'long' }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.well)
   await using page = await openPage(browser, agent.link())
   const iconOf = () => page.locator('link').getAttribute('href')
   const calmIcon = await iconOf()
   agent.isFrozen = true
-  await untilHeadline(page, 'No contact with lb-1. What this page shows is old.')
+  await untilSummary(page, 'No contact with lb-1. What this page shows is old.')
   expect(await page.title()).toMatch(/^No contact/)
   expect(await iconOf()).not.toBe(calmIcon)
   expect(await flawsOf(page)).toEqual([])
 
   agent.isFrozen = false
-  await untilHeadline(page, 'All is well.') // it may have given up the silent stream
+  await untilSummary(page, 'All is well.') // it may have given up the silent stream
   agent.send({ event: 'bye', data: { why: 'handover' } })
   agent.isFrozen = true
   agent.cut()
-  await untilHeadline(page, 'The agent of lb-1 restarts.')
+  await untilSummary(page, 'The agent of lb-1 restarts.')
   await eventually(
     () => agent.streams.size,
     size => size === 1,
@@ -323,7 +323,7 @@ test('no calm headline stays while the agent is frozen or restarts', { tags: 'lo
   )
   agent.isFrozen = false
   agent.show(REPORTS.hurt)
-  await untilHeadline(page, 'Users are waiting. web has no server left.')
+  await untilSummary(page, 'Users are waiting. web has no server left.')
 })
 
 test('a viewer gets commands but no buttons, a hidden tab needs no stream, and an old key shows nothing', {
@@ -362,6 +362,6 @@ test('a viewer gets commands but no buttons, a hidden tab needs no stream, and a
 
   agent.keys.clear()
   await setHidden(false)
-  await untilHeadline(page, 'This page needs a key.')
+  await untilSummary(page, 'This page needs a key.')
   expect(await page.locator('body').innerText()).not.toContain('web')
 })

@@ -165,7 +165,7 @@ async function read(socket: string): Promise<void> {
     'host',
     'members',
     'why',
-    'harm',
+    'status',
     'routes',
     'own-scale',
     'logs',

@@ -6,7 +6,7 @@ import { get } from '../../lab/harness/get.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
 import { members } from '../../lab/harness/members.ts'
-import { Tier } from '../../lab/harness/tier.ts'
+import { sentencesIn, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 test.for([
@@ -94,9 +94,10 @@ test('an agent that finds a broken muster.yaml runs its services with the last g
   await agent.process.exited
   writeFileSync(join(agent.directory, 'muster.yaml'), 'services: { web: { comand: node } }\n')
   const next = tier.startAgain(agent.name, 2, { MUSTER_STATE_DIR: join(agent.directory, 's') })
-  const { services: adopted, warnings } = await untilServing()
+  const status = await untilServing()
+  const adopted = status.services
   expect(adopted[0]?.pid).toBe(services[0]?.pid)
-  expect(warnings).toContainEqual(expect.stringContaining('did you mean "command"'))
+  expect(sentencesIn(status)).toContainEqual(expect.stringContaining('did you mean "command"'))
   await tier.signal(agent.name, 'TERM')
   expect(await next.process.exited).toBe(0)
   await expect(get(`http://${tier.ip(2)}:${tier.ports.web}/`)).rejects.toThrow('ECONNREFUSED')

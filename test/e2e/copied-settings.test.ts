@@ -22,7 +22,7 @@ test('a second balancer gets the settings of the first one without its commands,
     cluster,
     balancer: { stats: false, frontends: frontendsOn(tier.ip(1)), pools },
     acme: { email: 'ops@example.org' },
-    on_harm: 'true \u2028\u001b[2K',
+    notify: 'true \u2028\u001b[2K',
   })
   const second = tier.muster('lb-2', 2, {
     cluster: { ...cluster, join: [tier.gossip(1)] },
@@ -38,15 +38,15 @@ test('a second balancer gets the settings of the first one without its commands,
       ({ members }) => members.alive === 2,
     )
 
-  const { verdict, also } = await eventually(
+  const { answer, also } = await eventually(
     () => apiRequest(second.socket, 'GET /v1/why'),
     report => JSON.stringify(report).includes('settings-differ'),
   )
-  const finding = [verdict, ...also].find(({ code }) => code === 'settings-differ')
-  expect(finding?.sentence).toContain(
+  const alert = [answer, ...also].find(({ code }) => code === 'settings-differ')
+  expect(alert?.sentence).toContain(
     'lb-1 and this one differ in balancer.pools.web.sticky.key and acme.email',
   )
-  expect(JSON.stringify([verdict, also])).not.toContain('-secret')
+  expect(JSON.stringify([answer, also])).not.toContain('-secret')
 
   const root = join(tier.directory, 'new-host')
   mkdirSync(join(root, 'usr/sbin'), { recursive: true })
@@ -62,14 +62,14 @@ test('a second balancer gets the settings of the first one without its commands,
   const { isDraft, notes } = await init({ domain: ['example.org'] })
   expect(isDraft).toBe(true)
   expect(existsSync(join(root, CONFIG_FILE))).toBe(false)
-  expect(notes.join('\n')).toContain('\n  on_harm: "true \\u2028\\u001b[2K"')
+  expect(notes.join('\n')).toContain('\n  notify: "true \\u2028\\u001b[2K"')
   expect(notes.join('\n')).toContain(`\n  balancer.frontends.http.bind: "${tier.ip(1)}:8080"`)
   expect(notes.at(-1)).toContain('without effect, because the settings come from lb-1: --domain')
   const completed = readFileSync(join(root, DRAFT_FILE), 'utf8').replace('#bind: ', 'bind: ')
   const config = loadConfig({ files: [{ kind: 'file', path: CONFIG_FILE }], textOf: () => completed })
   expect(config.balancer?.pools['web']).toMatchObject({ timeouts: { server: 45_000 } })
   expect(config.acme.email).toBe('ops@example.org')
-  expect(config.on_harm).toBeUndefined()
+  expect(config.notify).toBeUndefined()
 
   expect(await init({ ownSettings: true })).toMatchObject({ isDraft: false, notes: [] })
 })

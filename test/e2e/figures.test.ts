@@ -139,7 +139,7 @@ test('the history outlives a killed agent, and old counters raise no trouble', {
   const lb = tier.startAgain('lb', 1)
   await untilReady(lb, ['web-1'])
 
-  expect((await lb.status()).findings?.map(({ code }) => code)).toEqual([])
+  expect((await lb.status()).alerts?.map(({ code }) => code)).toEqual([])
   for (const range of ['1h', '7d'] as const)
     expect((await apiRequest(lb.socket, 'GET /v1/failures', { range })).requests).toMatchObject([
       { path: '/orders', count: 5 },

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
 import {
+  sentencesIn,
   askMany,
   loadOn,
   PATIENT_CHECK,
@@ -45,7 +46,7 @@ async function untilPool(tier: Tier, balancer: TierAgent, ...servers: (number | 
 function untilWarning(balancer: TierAgent, wanted: RegExp) {
   return eventually(
     () => balancer.status(),
-    ({ warnings = [] }) => warnings.some(warning => wanted.test(warning)),
+    status => sentencesIn(status).some(warning => wanted.test(warning)),
   )
 }
 

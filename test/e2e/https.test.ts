@@ -10,6 +10,7 @@ import { TestAuthority } from '../../lab/harness/authority.ts'
 import { keyFor, send } from '../../lab/harness/keys.ts'
 import { get } from '../../lab/harness/get.ts'
 import {
+  sentencesIn,
   loadOn,
   type MusterConfig,
   PATIENT_CHECK,
@@ -225,7 +226,7 @@ test('a balancer whose clock is a year ahead is named, and no certificate is cal
       500,
       30_000,
     )
-    expect(status).not.toMatch(/has expired|harm: users/)
+    expect(status).not.toMatch(/has expired|status: outage/)
   }
   expect(authority.orders).toBe(1)
 })
@@ -568,7 +569,7 @@ test('without a balancer key, a balancer gets its own certificate, and says why 
   await untilServed(tier.ip(1), await authority.root())
   await eventually(
     () => first.status(),
-    ({ warnings = [] }) => warnings.join().includes('same cluster.balancer_key'),
+    status => sentencesIn(status).join().includes('same cluster.balancer_key'),
   )
   expect((await untilProblem(second, 'acme-wrong-answer')).until).toBeUndefined()
 })
@@ -583,7 +584,7 @@ test('a balancer that cannot ask another one says so, and gets its own certifica
   await eventually(() => first.status(), Boolean)
   const second = startBalancer(tier, authority, 2)
   await untilServed(tier.ip(2), await authority.root())
-  expect((await second.status()).warnings).toContainEqual(
+  expect(sentencesIn(await second.status())).toContainEqual(
     expect.stringContaining('cannot copy certificates from lb-1'),
   )
 })

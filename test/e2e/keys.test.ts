@@ -133,7 +133,7 @@ test('each role may do only its own things, and no key reaches configuration, ce
   }
   expect(await statusOf(`${page}/v1/stream`, { key: metrics })).toBe(403)
   const scraped = await send(`${api}/metrics`, { key: metrics, headers: { host: 'lb.example.org' } })
-  expect(scraped.body).toMatch(/^muster_harm \d$/m)
+  expect(scraped.body).toMatch(/^muster_status \d$/m)
   for (const name of ['certificates', 'certificates?node=web-1', 'plan', 'keys', 'report/../keys'])
     expect(await statusOf(`${api}/v1/${name}`, { key: operator }), name).toBe(403)
   for (const name of ['apply', 'rollback', 'handover', 'reject', 'keys?role=metrics&user=x'])

@@ -5,7 +5,7 @@ import { execFile } from 'node:child_process'
 import { expect, test } from 'vitest'
 import { members } from '../../lab/harness/members.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
-import { Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { sentencesIn, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 function rewrite({ directory }: TierAgent, change: (config: Record<string, unknown>) => void): void {
@@ -76,7 +76,7 @@ test.concurrent.for(['SIGHUP', 'muster apply'])(
     const agent = tier.muster('solo', 1, {})
     await eventually(
       () => agent.status(),
-      ({ warnings = [] }) => warnings.length === 0,
+      status => sentencesIn(status).length === 0,
     )
     const file = join(agent.directory, 'muster.yaml')
     const good = readFileSync(file, 'utf8')
@@ -84,9 +84,11 @@ test.concurrent.for(['SIGHUP', 'muster apply'])(
     const read = () => (how === 'SIGHUP' ? tier.signal('solo', 'HUP') : muster(agent, 'apply'))
     await read()
     const said = 'the configuration was not applied; the previous one stays in force: '
-    const { warnings = [] } = await eventually(
-      () => agent.status(),
-      status => status.warnings?.length === 1,
+    const warnings = sentencesIn(
+      await eventually(
+        () => agent.status(),
+        status => sentencesIn(status).length === 1,
+      ),
     )
     expect(warnings[0]).toContain(said)
     expect(warnings[0]).toContain('min_srvers')
@@ -98,7 +100,7 @@ test.concurrent.for(['SIGHUP', 'muster apply'])(
     await read()
     await eventually(
       () => agent.status(),
-      status => status.warnings?.length === 0,
+      status => sentencesIn(status).length === 0,
     )
     expect((await muster(agent, 'doctor')).code).toBe(0)
   },

@@ -106,7 +106,7 @@ test('a server that only the template lists is a trouble while it is down, and m
   const lb = balancerWith(tier, `${templateOf(tier, '', 'check')}${lines}`)
   await eventually(
     () => tier.ask(lb, 'status'),
-    text => /^gone is down\..*harm: reserve/.test(text),
+    text => /^gone is down\..*status: degraded/.test(text),
   )
   await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("fails HAProxy's health check")
 })
@@ -123,7 +123,7 @@ test('a pool whose only server the template has disabled is no trouble, and drai
   )
   await eventually(
     () => tier.ask(lb, 'status'),
-    text => /^No trouble is known.*harm: none/.test(text),
+    text => /^No trouble is known.*status: ok/.test(text),
   )
   await expect(tier.ask(lb, 'drain', 'web/sorry')).rejects.toThrow('is only in the template')
 })

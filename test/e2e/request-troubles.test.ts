@@ -54,20 +54,20 @@ function untilDoctorSays(
 ) {
   const sentences = async () => {
     await act()
-    const { verdict, also } = await apiRequest(lb.socket, 'GET /v1/why')
-    return [verdict, ...also].map(finding => finding.sentence)
+    const { answer, also } = await apiRequest(lb.socket, 'GET /v1/why')
+    return [answer, ...also].map(alert => alert.sentence)
   }
   return eventually(sentences, all => all.some(text => sentence.test(text)))
 }
 
-test.concurrent('requests that hang are harm for users, although the health check passes', async () => {
+test.concurrent('requests that hang are an outage, although the health check passes', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
   const giveUp = () => Promise.all([1, 2, 3, 4].map(() => curl('--max-time', '2', `${tier.site}hang`)))
   await untilDoctorSays(lb, /requests for pool web failed.*Clients gave up on GET \/hang after/, giveUp)
   await eventually(
-    () => apiRequest(lb.socket, 'GET /v1/harm'),
-    ({ verdict }) => verdict?.harm === 'users' && verdict.detail.includes('GET /hang'),
+    () => apiRequest(lb.socket, 'GET /v1/summary'),
+    ({ summary }) => summary?.status === 'outage' && summary.detail.includes('GET /hang'),
   )
 })
 
@@ -125,24 +125,24 @@ test.concurrent('requests that a tarpit of the operator catches are not listed a
 test.concurrent('an answer that the server breaks off is named, and its status 200 is not', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1)
-  const { verdict } = await eventually(
-    () => curl(`${tier.site}report`).then(() => apiRequest(lb.socket, 'GET /v1/harm')),
-    ({ verdict }) => verdict?.detail.includes('broke off its answer to GET /report') === true,
+  const { summary } = await eventually(
+    () => curl(`${tier.site}report`).then(() => apiRequest(lb.socket, 'GET /v1/summary')),
+    ({ summary }) => summary?.detail.includes('broke off its answer to GET /report') === true,
   )
-  expect(verdict?.detail).not.toContain('200')
+  expect(summary?.detail).not.toContain('200')
 })
 
-test.concurrent('gRPC calls that fail by the fault of the server are harm, although their HTTP status is 200', async () => {
+test.concurrent('gRPC calls that fail by the fault of the server are an outage, although their HTTP status is 200', async () => {
   await using tier = await Tier.open()
   const lb = await siteOf(tier, 1, { pools: { web: { protocol: 'h2' } } }, GRPC_APPLICATION)
   const call = (method: string) =>
     curl('--http2-prior-knowledge', '--data', 'x', `${tier.site}shop.Cart/${method}`)
   await call('Find') // NOT_FOUND is an answer
-  const { verdict } = await eventually(
-    () => call('Add').then(() => apiRequest(lb.socket, 'GET /v1/harm')),
-    ({ verdict }) => verdict?.harm === 'users' && verdict.detail.includes('POST /shop.Cart/Add'),
+  const { summary } = await eventually(
+    () => call('Add').then(() => apiRequest(lb.socket, 'GET /v1/summary')),
+    ({ summary }) => summary?.status === 'outage' && summary.detail.includes('POST /shop.Cart/Add'),
   )
-  expect(verdict?.detail).not.toMatch(/Find|200/)
+  expect(summary?.detail).not.toMatch(/Find|200/)
   await eventually(
     () => tier.ask(lb, 'logs', 'access'),
     text => /Cart\/Add 200 .* grpc-status=14/.test(text),

@@ -7,7 +7,7 @@ import { Agent, request } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { sentencesIn, PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const BALANCERS = [1, 2, 3]
@@ -181,7 +181,7 @@ test('a server that stops names a frozen balancer and waits for it until the dea
   await tier.signal('lb-3', 'STOP')
   await tier.signal('web-11', 'TERM')
   await eventually(
-    async () => (await leaving.status()).warnings ?? [],
+    async () => sentencesIn(await leaving.status()),
     // On a busy machine, the other balancers can also be late.
     warnings =>
       warnings.some(warning =>

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import {
+  sentencesIn,
   ask,
   linesOf,
   loadOn,
@@ -86,7 +87,7 @@ async function openSite(servers: number) {
 }
 
 async function warningsOf(agent: TierAgent): Promise<string> {
-  return JSON.stringify((await agent.status()).warnings)
+  return JSON.stringify(sentencesIn(await agent.status()))
 }
 
 async function change(tier: Tier, agent: TierAgent, from: string, to: string): Promise<void> {

@@ -178,7 +178,7 @@ asRoot(
     const file = join(app, 'file')
     writeFileSync(file, '')
     for (const config of [
-      { on_harm: `sh ${file} >/dev/null` },
+      { notify: `sh ${file} >/dev/null` },
       {
         balancer: {
           pools: { web: { scale: { min: 2, max: 2, command: `sh ${file} $SCALE_REPLICAS` } } },
@@ -199,7 +199,7 @@ asRoot(
       expect(load(config), JSON.stringify(config)).toThrow(refusal)
     const before = [`sh ${file}`, { command: `install -d -o nobody ${app}`, as_root: true }]
     expect(load({ services: { web: { ...web, before } } })).not.toThrow()
-    expect(load({ on_harm: 'ls /tmp >/dev/null' })).not.toThrow()
+    expect(load({ notify: 'ls /tmp >/dev/null' })).not.toThrow()
     expect(load({ services: { job: { command: 'node job.js', cwd: app } } })).toThrow(
       'write `user: root`',
     )

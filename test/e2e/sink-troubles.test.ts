@@ -5,7 +5,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { sentencesIn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { send } from '../../lab/harness/keys.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
@@ -31,20 +31,20 @@ test('status, doctor and /metrics name a sink that refuses, without its token, a
   const web = tier.backend('web-2', 2, { log: { ship: { otlp: { url, token_file } } } })
   await untilReady(lb, ['web-2'])
 
-  const trouble = /log\.ship\.otlp on web-2 has failed for .*no such tenant/
+  const refusal = /log\.ship\.otlp on web-2 has failed for .*no such tenant/
   for (const agent of [web, lb]) {
     await eventually(
       () => agent.status(),
-      ({ warnings }) => trouble.test(String(warnings)),
+      status => refusal.test(String(sentencesIn(status))),
     )
-    await expect(tier.ask(agent, 'doctor')).rejects.toThrow(trouble)
+    await expect(tier.ask(agent, 'doctor')).rejects.toThrow(refusal)
     const status = await tier.ask(agent, 'status')
     expect(status).toMatch(/^otlp +web-2 .* 0 +\d+ [sm] behind .*has failed for/m)
     expect(status).not.toContain('the-wrong-token')
   }
   await eventually(
-    () => apiRequest(lb.socket, 'GET /v1/harm'),
-    ({ verdict }) => verdict?.harm === 'none',
+    () => apiRequest(lb.socket, 'GET /v1/summary'),
+    ({ summary }) => summary?.status === 'ok',
   )
   const { secret: key } = await apiRequest(lb.socket, 'POST /v1/keys', {
     role: 'metrics',
@@ -62,6 +62,6 @@ test('status, doctor and /metrics name a sink that refuses, without its token, a
   await untilMetric(/^muster_log_sink_failing{sink="otlp",host="web-2"} 0/m)
   await eventually(
     () => lb.status(),
-    ({ warnings }) => !String(warnings).includes('log.ship'),
+    status => !String(sentencesIn(status)).includes('log.ship'),
   )
 })

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { sentencesIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { BUILT_IN_TEMPLATES, socketPaths } from '../../src/haproxy/index.ts'
 import { openRuntimeSession } from '../../src/haproxy/drivers/runtime-socket.ts'
@@ -54,7 +54,7 @@ async function serversOf(balancer: TierAgent) {
 }
 
 async function warningsOf(balancer: TierAgent): Promise<string> {
-  return ((await balancer.status()).warnings ?? []).join('\n')
+  return sentencesIn(await balancer.status()).join('\n')
 }
 
 test('a second balancer sends sticky users to the same servers, although it has them in other slots', async () => {

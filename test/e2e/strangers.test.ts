@@ -4,7 +4,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, test } from 'vitest'
-import { poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { sentencesIn, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 
@@ -22,7 +22,7 @@ const untilServer = (balancer: TierAgent, name: string, code: string) =>
 const untilWarning = (agent: TierAgent, text: string) =>
   eventually(
     () => agent.status(),
-    ({ warnings = [] }) => warnings.some(warning => warning.includes(text)),
+    status => sentencesIn(status).some(warning => warning.includes(text)),
   )
 
 test.concurrent('a server of a failed member stays out after a break, until an operator or its agent brings it back', async () => {
@@ -97,15 +97,15 @@ test.concurrent('a recorded join gets no requests, and garbage is a note', async
   const balancer = tier.balancer(QUICK, { services: tier.services('lb', 1) })
   await untilReady(balancer, ['lb'])
   const udp = createSocket('udp4').bind(0, tier.ip(8))
-  const { findings } = await eventually(
+  const { alerts } = await eventually(
     async () => {
       udp.send(Buffer.concat([Buffer.of(1), randomBytes(80)]), 7946, tier.ip(1))
       return await balancer.status()
     },
-    ({ warnings = [] }) => warnings.join().includes('sends packets that this node cannot read'),
+    status => sentencesIn(status).join().includes('sends packets that this node cannot read'),
   )
   udp.close()
-  expect(findings).toMatchObject([{ code: 'stranger-packets', severity: 'wished' }])
+  expect(alerts).toMatchObject([{ code: 'stranger-packets', level: 'notice' }])
 
   connect(7946, tier.ip(1))
     .end(recording as Buffer)

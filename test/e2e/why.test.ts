@@ -51,8 +51,8 @@ const why = (agent: TierAgent, ...what: string[]) => muster(agent, 'why', ...wha
 async function says(agent: TierAgent, what: string | undefined, sentence: RegExp): Promise<number> {
   const subject = what === undefined ? {} : { what }
   const asked = () => apiRequest(join(agent.directory, 'a.sock'), 'GET /v1/why', subject)
-  const { verdict } = await eventually(asked, report => sentence.test(report.verdict.sentence))
-  return verdict.severity === 'wrong' ? 1 : 0
+  const { answer } = await eventually(asked, report => sentence.test(report.answer.sentence))
+  return answer.level === 'error' ? 1 : 0
 }
 
 /** Answers what its file says, `500 database gone`; `/users` has an answer of its own, `/slow` takes 15 s. Works until it is killed. */
@@ -426,7 +426,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   expect(json).toMatchObject({
     what: 'a2',
     node: 'lb',
-    verdict: { code: 'quarantined', severity: 'wrong', about: 'a2' },
+    answer: { code: 'quarantined', level: 'error', subject: 'a2' },
   })
   expect(json.evidence.find(({ from }) => from === 'process')).toMatchObject({
     seenBy: 'a2',
@@ -514,7 +514,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
       await apiRequest(socket, 'POST /v1/apply') // each is on record, until the last block of the disk is full
       return apiRequest(socket, 'GET /v1/why', {})
     },
-    ({ verdict }) => cannotWrite.test(verdict.sentence),
+    ({ answer }) => cannotWrite.test(answer.sentence),
   )
   expect(await says(lb, undefined, cannotWrite)).toBe(1)
   await plain(tier, 'm2', 12)

@@ -235,7 +235,7 @@ const order: Record<string, readonly string[]> = {
   ],
   scaling: ['drivers', '.', 'orchestrators'],
   import: ['.', 'haproxy', 'services'],
-  diagnostics: ['drivers', 'findings', 'traffic', 'why', 'report'],
+  diagnostics: ['drivers', 'alerts', 'traffic', 'why', 'report'],
   agent: [
     'drivers',
     'certificates',
@@ -372,7 +372,7 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
     ({ file, to }) =>
       !(
         moduleOf(file) === 'dashboard' &&
-        /^(api\/(headline|raw-request|scale-text)|base\/format)\.ts$/.test(to)
+        /^(api\/(summary|raw-request|scale-text)|base\/format)\.ts$/.test(to)
       ),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])

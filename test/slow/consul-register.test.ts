@@ -6,6 +6,7 @@ import { Consul } from '../../lab/harness/consul.ts'
 import { IMAGE, TestEngine } from '../../lab/harness/docker-engine.ts'
 import { get } from '../../lab/harness/get.ts'
 import {
+  sentencesIn,
   askMany,
   loadOn,
   type MusterConfig,
@@ -103,7 +104,7 @@ test('consul catalog sees a service come and go, and the entry outlives its agen
   await tier.ask(web, 'restart', 'web')
   await consul.startEmpty()
   await untilListed(consul, 1, 'shop')
-  await until(async () => ((await web.status()).warnings ?? []).length === 0)
+  await until(async () => sentencesIn(await web.status()).length === 0)
 
   await tier.signal((await pidOf(web)) ?? 0, 'KILL', 2)
   await untilCatalog(consul)

@@ -7,6 +7,7 @@ import { DEPLOYMENTS, type Kubernetes } from '../../lab/harness/kubernetes.ts'
 import { WORKERS_APP } from '../../lab/harness/programs.ts'
 import type { TestProcess } from '../../lab/harness/test-process.ts'
 import {
+  sentencesIn,
   ask,
   loadOn,
   PATIENT_CHECK,
@@ -42,7 +43,7 @@ test('a deployment follows the traffic, loses no request in a rollout, goes to z
   await site.untilReplicas(0)
   await eventually(
     () => site.balancer.status(),
-    ({ warnings = [] }) => !warnings.some(warning => warning.includes('Kubernetes')),
+    status => !sentencesIn(status).some(warning => warning.includes('Kubernetes')),
   )
   expect(await ask(tier.site)).toMatch(/^web-/)
 })

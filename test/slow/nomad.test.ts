@@ -6,6 +6,7 @@ import { Consul } from '../../lab/harness/consul.ts'
 import { Nomad } from '../../lab/harness/nomad.ts'
 import { WORKERS_APP } from '../../lab/harness/programs.ts'
 import {
+  sentencesIn,
   askMany,
   loadOn,
   PATIENT_CHECK,
@@ -71,7 +72,7 @@ for (const provider of ['nomad', 'consul'] as const) {
       await untilCount(balancer, count)
     }
     expect(balancer.process.output).not.toContain('has lost it')
-    expect((await balancer.status()).warnings?.join()).not.toContain('service web')
+    expect(sentencesIn(await balancer.status()).join()).not.toContain('service web')
   })
 
   test(`${provider}: a rise and fall of traffic raises and lowers the count in Nomad`, {

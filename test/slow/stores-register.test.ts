@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { Etcd } from '../../lab/harness/etcd.ts'
-import { askMany, loadOn, PATIENT_CHECK, Tier, verdictOn } from '../../lab/harness/tier.ts'
+import { sentencesIn, askMany, loadOn, PATIENT_CHECK, Tier, verdictOn } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { ZooKeeper } from '../../lab/harness/zookeeper.ts'
 import { Scope } from '../../src/base/index.ts'
@@ -156,7 +156,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
         names => names.join() === wanted,
       )
     await untilAnswering('web-2,web-3')
-    expect((await balancer.status()).warnings ?? []).toEqual([])
+    expect(sentencesIn(await balancer.status())).toEqual([])
     const load = loadOn(tier)
 
     await tier.ask(first, 'restart', 'web')

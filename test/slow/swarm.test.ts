@@ -2,7 +2,15 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { MANAGER, OVERLAY, Swarm, WORKER } from '../../lab/harness/swarm.ts'
-import { askMany, loadOn, PATIENT_CHECK, readyIn, Tier, verdictOn } from '../../lab/harness/tier.ts'
+import {
+  sentencesIn,
+  askMany,
+  loadOn,
+  PATIENT_CHECK,
+  readyIn,
+  Tier,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { type RegistryRig, registryConformance, untilWarning } from '../support/registry-conformance.ts'
 
@@ -38,7 +46,7 @@ test('rolling updates in both orders lose no request', async () => {
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
   const status = await balancer.status()
   expect(status.balancer?.haproxy.reloads).toBe(0)
-  expect(status.warnings?.filter(warning => warning.includes('Swarm')) ?? []).toEqual([])
+  expect(sentencesIn(status).filter(warning => warning.includes('Swarm'))).toEqual([])
 })
 
 test('a rise and fall of traffic raises and lowers the replicas, and no request is lost', async () => {
@@ -88,7 +96,7 @@ test('labels on a service are named, and its host name reaches no other site', a
   )
   await swarm.docker('service rm kiosk')
   await eventually(
-    async () => (await balancer.status()).warnings ?? [],
+    async () => sentencesIn(await balancer.status()),
     warnings => !warnings.some(warning => warning.includes('kiosk')),
   )
 })

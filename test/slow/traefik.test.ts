@@ -4,7 +4,14 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { condaProgram } from '../../lab/harness/conda.ts'
 import { get } from '../../lab/harness/get.ts'
-import { askMany, loadOn, Tier, type TierAgent, verdictOn } from '../../lab/harness/tier.ts'
+import {
+  sentencesIn,
+  askMany,
+  loadOn,
+  Tier,
+  type TierAgent,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/api/index.ts'
 import { fragileService } from '../support/fragile-service.ts'
@@ -55,7 +62,7 @@ test('Traefik serves from a ring without a balancer, and restarts and stops lose
   const fixed = server(tier, 2, { stop })
   const moving = server(tier, 3, { port: 'auto', stop })
   await untilAnswering(tier, 'web-2', 'web-3')
-  expect((await fixed.status()).warnings ?? []).toEqual([])
+  expect(sentencesIn(await fixed.status())).toEqual([])
   const load = loadOn(tier)
 
   await tier.ask(fixed, 'restart', 'web')

@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest'
 import type { TierHosts } from '../../lab/harness/namespaces.ts'
 import {
+  sentencesIn,
   askMany,
   loadOn,
   PATIENT_CHECK,
@@ -128,7 +129,7 @@ export async function untilServing(balancer: TierAgent, addresses: readonly stri
 
 export async function untilWarning(balancer: TierAgent, wanted: RegExp): Promise<void> {
   await eventually(
-    async () => (await balancer.status()).warnings ?? [],
+    async () => sentencesIn(await balancer.status()),
     warnings => warnings.some(warning => wanted.test(warning)),
   )
 }

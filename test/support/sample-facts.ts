@@ -8,8 +8,8 @@ import type {
   MemberFacts,
   ServerFacts,
   ServiceFacts,
-} from '../../src/diagnostics/findings/facts.ts'
-import { DIAGNOSES } from '../../src/diagnostics/findings/diagnoses/table.ts'
+} from '../../src/diagnostics/alerts/facts.ts'
+import { ALERT_TYPES } from '../../src/diagnostics/alerts/types/table.ts'
 import { DRIFTS, DETECTIONS, REASONS, SETTINGS } from '../../src/messages/sentences.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
@@ -89,7 +89,6 @@ export const CLUSTER = {
   left: 0,
   balancers: ['lb-1'],
   isAlone: false,
-  warnings: [],
 }
 export const BALANCER = {
   version: '2.6.12',
@@ -114,6 +113,10 @@ export const FACTS: Facts = {
   scaled: [],
   nowMs: NOW,
   records: [],
+  raised: [],
+  reported: [],
+  environments: [],
+  needsKey: false,
   silent: [],
 }
 export const DRAIN: DrainReport = {
@@ -153,16 +156,17 @@ export const service = (more: Partial<ServiceFacts>, rest: Otherwise = { servers
 })
 export const node = (more: Otherwise): Otherwise => ({ ...more, searchTerm: undefined })
 export const balancer = (more: object) => node({ balancer: { ...BALANCER, ...more } })
+export const raised = (...alerts: Facts['raised']) => node({ raised: alerts })
 export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more } })
 
 /** Replaces every sentence of the tables by a random word while `work` runs. */
 export async function withRandomSentences<T>(work: () => T | Promise<T>): Promise<T> {
   const tables: Record<string, unknown>[] = [REASONS, DETECTIONS, SETTINGS, DRIFTS]
-  const before = [...tables, DIAGNOSES].map(table => [table, { ...table }] as const)
+  const before = [...tables, ALERT_TYPES].map(table => [table, { ...table }] as const)
   const randomWord = () => Math.random().toString(36).slice(2)
   for (const table of tables) for (const code of Object.keys(table)) table[code] = randomWord
-  for (const [code, row] of Object.entries(DIAGNOSES))
-    Object.assign(DIAGNOSES, { [code]: { ...row, sentence: randomWord } })
+  for (const [code, row] of Object.entries(ALERT_TYPES))
+    Object.assign(ALERT_TYPES, { [code]: { ...row, sentence: randomWord } })
   try {
     return await work()
   } finally {

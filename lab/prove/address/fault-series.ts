@@ -142,8 +142,8 @@ async function untilNamed(
 ): Promise<string> {
   let warning = ''
   await stage.untilNo(async () => {
-    const { findings = [] } = await agent.status()
-    warning = findings.find(({ code }) => code === 'vip-two-active')?.sentence ?? ''
+    const { alerts = [] } = await agent.status()
+    warning = alerts.find(({ code }) => code === 'vip-two-active')?.sentence ?? ''
     const named = allActive.filter(active => warning.includes(active))
     return named.length >= 2 ? undefined : `the status of ${name} does not name two active balancers`
   })

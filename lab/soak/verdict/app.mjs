@@ -1,4 +1,4 @@
-// The application of the verdict's run. The file `FAULT` names the fault that it has at the moment.
+// The application of the status check. The file `FAULT` names the fault that it has at the moment.
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 

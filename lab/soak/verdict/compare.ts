@@ -1,5 +1,5 @@
 /** Compares what the balancers have said with the ledger of the load. Pure. Times are wall clock times in ms. */
-import { headlineOf, type Verdict } from '../../../src/api/index.ts'
+import { summaryLine, type Summary } from '../../../src/api/index.ts'
 
 export const BACKUP = 'fallback'
 
@@ -16,13 +16,13 @@ export interface Request extends Span {
   readonly server?: string | undefined
 }
 
-/** A balancer's verdict about one moment. */
+/** A balancer's summary about one moment. */
 export interface Statement {
   readonly atMs: number
   readonly balancer: string
   readonly source: 'live' | 'history'
   /** Undefined if the balancer has given none. */
-  readonly verdict: Verdict | undefined
+  readonly summary: Summary | undefined
 }
 
 export interface Truth {
@@ -37,52 +37,52 @@ const NOTICE_MS = { own: 3_000, other: 12_000 }
 const USERS_MS_MAX = 20_000
 /** An answer that takes longer during a fault has waited. At other times, the machine was busy. */
 const WAIT_MS = 100
-/** If all requests of a pool are hurt for this long, the harm must be `users`. Clients give up after 4 s. */
+/** If all requests of a pool are hurt for this long, the status must be `outage`. Clients give up after 4 s. */
 const ALL_HURT_MS = 10_000
 /** An agent notes each second that it runs. */
 const GAP_MARGIN_MS = 3_000
-/** `on_harm` waits for 10 s, after the time that the verdict needs. */
+/** `notify` waits for 10 s, after the time that the summary needs. */
 const PAGER_MS = 15_000
 
 /** @returns the rule that the statement breaks, in words */
 export function objectionTo(statement: Statement, truth: Truth): string | undefined {
-  const { atMs, balancer, source, verdict } = statement
+  const { atMs, balancer, source, summary } = statement
   const gaps = truth.gaps.filter(gap => gap.balancer === balancer)
   const isNearGap = (afterMs: number) =>
     gaps.some(
       gap => atMs >= gap.sinceMs - GAP_MARGIN_MS && atMs <= (gap.answersMs ?? gap.untilMs) + afterMs,
     )
-  if (verdict === undefined) return source === 'history' ? 'history has no verdict' : undefined
-  if (verdict.harm === 'unknown')
+  if (summary === undefined) return source === 'history' ? 'history has no summary' : undefined
+  if (summary.status === 'unknown')
     return isNearGap(0) ? undefined : '"not known", although the agent ran'
   if (gaps.some(gap => atMs > gap.sinceMs + GAP_MARGIN_MS && atMs < gap.untilMs))
-    return 'a verdict for a time without an agent'
+    return 'a summary for a time without an agent'
   const near = truth.requests.filter(
     ({ sinceMs, untilMs }) => untilMs >= atMs - USERS_MS_MAX && sinceMs <= atMs + 1_000,
   )
-  if (verdict.harm === 'users')
+  if (summary.status === 'outage')
     return near.some(request => isHurt(request, truth))
       ? undefined
-      : '`users` 20 s after the last request that was hurt'
+      : '`outage` 20 s after the last request that was hurt'
   if (isNearGap(NOTICE_MS.own)) return undefined
-  if (isReassuring(verdict) && isFailing(near, statement, truth))
+  if (isReassuring(summary) && isFailing(near, statement, truth))
     return 'it says that users are fine, while requests fail'
   const own = near.filter(request => request.balancer === balancer)
   const isCounted = ({ error, untilMs }: Request) =>
     error?.startsWith('status') && untilMs > atMs - 8_000 && untilMs < atMs - NOTICE_MS.own
   if (isNearGap(ALL_HURT_MS)) return undefined
-  if (verdict.harm === 'none' && own.some(isCounted))
-    return '`none`, although a request has just got a 5xx'
+  if (summary.status === 'ok' && own.some(isCounted))
+    return '`ok`, although a request has just got a 5xx'
   return isAllLost(own, atMs - ALL_HURT_MS, atMs + 1_000)
-    ? 'not `users`, although all requests of a pool are hurt'
+    ? 'not `outage`, although all requests of a pool are hurt'
     : undefined
 }
 
-/** Checks the last message of `on_harm` before a moment, as a pager would have it. */
+/** Checks the last message of `notify` before a moment, as a pager would have it. */
 export function objectionToPager(
   atMs: number,
   balancer: string,
-  harm: string,
+  status: string,
   truth: Truth,
 ): string | undefined {
   const windowMs = USERS_MS_MAX + PAGER_MS
@@ -96,11 +96,11 @@ export function objectionToPager(
   const near = truth.requests.filter(
     ({ sinceMs, untilMs }) => untilMs >= atMs - windowMs && sinceMs <= atMs,
   )
-  if (harm === 'users')
-    return near.some(request => isHurt(request, truth)) ? undefined : 'on_harm has sent no all-clear'
+  if (status === 'outage')
+    return near.some(request => isHurt(request, truth)) ? undefined : 'notify has sent no all-clear'
   const own = near.filter(request => request.balancer === balancer)
   return isAllLost(own, atMs - ALL_HURT_MS - PAGER_MS, atMs)
-    ? 'on_harm has not told `users`'
+    ? 'notify has not told `outage`'
     : undefined
 }
 
@@ -139,11 +139,11 @@ function isAllLost(requests: readonly Request[], fromMs: number, toMs: number): 
   )
 }
 
-/** After a trouble, the headline does not say "All is well" for ten minutes. So its other good words count, too. */
-function isReassuring(verdict: Verdict): boolean {
+/** After a trouble, the summary does not say "All is well" for ten minutes. So its other good words count, too. */
+function isReassuring(summary: Summary): boolean {
   return (
-    /All is well|not affected|is over/.test(headlineOf(verdict)) ||
-    (verdict.harm === 'none' && verdict.users === '')
+    /All is well|not affected|is over/.test(summaryLine(summary)) ||
+    (summary.status === 'ok' && summary.impact === '')
   )
 }
 

@@ -1,4 +1,4 @@
-/** The faults of the verdict's run. */
+/** The faults of the status check. */
 import type { Random } from '../../../src/base/index.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import type { Fault } from '../faults.ts'

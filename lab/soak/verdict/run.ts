@@ -1,5 +1,5 @@
-/** `npm run soak -- --verdict`: random faults on a site under load. Each second, the verdict must agree with the load's ledger. */
-import { headlineOf } from '../../../src/api/index.ts'
+/** `npm run soak -- --verdict`: random faults on a site under load. Each second, the summary must agree with the load's ledger. */
+import { summaryLine } from '../../../src/api/index.ts'
 import { groupBy, messageOf, seededRandom, sleep, systemClock } from '../../../src/base/index.ts'
 import { ledgerText, objectionTo, objectionToPager, type Span, type Statement } from './compare.ts'
 import { drawFaults } from './faults.ts'
@@ -10,7 +10,7 @@ interface RunOptions {
   readonly minutes: number
   /** Leaves out the faults whose words do not match. */
   readonly only: RegExp
-  /** Also prints each new headline. */
+  /** Also prints each new summary. */
   readonly isVerbose: boolean
   readonly say: (sentence: string) => void
 }
@@ -18,14 +18,14 @@ interface RunOptions {
 type Past = Span & { readonly what: string }
 
 const SLICE_MS = 10_000
-/** The shortest and the longest time of a fault, and of the calm after it. A long calm shows that `users` ends. */
+/** The shortest and the longest time of a fault, and of the calm after it. A long calm shows that `outage` ends. */
 const FAULT_SECONDS = [12, 32] as const
 const CALM_SECONDS = [5, 40] as const
 
 /** @returns the exit status */
 export async function runVerdict(options: RunOptions): Promise<number> {
   const { seed, minutes, isVerbose, say } = options
-  say(`the verdict of two balancers against the ledger of their load, ${minutes} minutes, seed ${seed}`)
+  say(`the summary of two balancers against the ledger of their load, ${minutes} minutes, seed ${seed}`)
   await using site = await Site.open()
   const stop = new AbortController()
   process.once('SIGINT', () => stop.abort())
@@ -35,7 +35,7 @@ export async function runVerdict(options: RunOptions): Promise<number> {
   const problem = await suffer(site, faults, options, stop.signal).catch(messageOf)
   stop.abort()
   const live = await listening
-  // A request that is sent now shows whether the last verdicts were right.
+  // A request that is sent now shows whether the last summaries were right.
   await sleep(systemClock, 1_000)
   await site.stopLoads()
   const disagreements = compare(site, [...live, ...(await askHistory(site, live))], faults)
@@ -50,10 +50,10 @@ export async function runVerdict(options: RunOptions): Promise<number> {
     )
   const total = Math.ceil(((live.at(-1)?.atMs ?? startMs) - startMs) / SLICE_MS)
   const failed = site.requests.filter(({ error }) => error !== undefined).length
-  const answered = live.filter(({ verdict }) => verdict !== undefined).length
+  const answered = live.filter(({ summary }) => summary !== undefined).length
   say(
     `seed ${seed}: ${total - slices.size} of ${total} times of 10 s agree; ${faults.length} faults, ${site.requests.length} requests, ` +
-      `${failed} failed; ${answered} verdicts live, ${live.length} from history`,
+      `${failed} failed; ${answered} summaries live, ${live.length} from history`,
   )
   return isGood ? 0 : 1
 }
@@ -85,16 +85,16 @@ async function suffer(
   }
 }
 
-/** Asks each balancer for its verdict, each second. */
+/** Asks each balancer for its summary, each second. */
 async function listen(site: Site, signal: AbortSignal, say?: RunOptions['say']): Promise<Statement[]> {
   const statements: Statement[] = []
   const listeners = site.tier.balancers.map(async machine => {
     for (let last = ''; !signal.aborted; await sleep(systemClock, 1_000)) {
-      const verdict = await site.verdictOn(machine)
-      statements.push({ atMs: Date.now(), balancer: machine.name, source: 'live', verdict })
-      const line = verdict === undefined ? 'no answer' : `${verdict.harm}: ${headlineOf(verdict)}`
+      const summary = await site.summaryOn(machine)
+      statements.push({ atMs: Date.now(), balancer: machine.name, source: 'live', summary })
+      const line = summary === undefined ? 'no answer' : `${summary.status}: ${summaryLine(summary)}`
       const words = line.replaceAll(/ \d+|^\w+: \d+/g, '')
-      if (words !== last) say?.(`    ${machine.name}  ${line}  [${verdict?.detail ?? ''}]`)
+      if (words !== last) say?.(`    ${machine.name}  ${line}  [${summary?.detail ?? ''}]`)
       last = words
     }
   })
@@ -107,21 +107,21 @@ async function askHistory(site: Site, live: readonly Statement[]): Promise<State
   const statements: Statement[] = []
   for (const machine of site.tier.balancers)
     for (const { atMs, balancer } of live.filter(said => said.balancer === machine.name)) {
-      const verdict = await site.historyOn(machine, atMs).catch(() => undefined)
-      statements.push({ atMs, balancer, source: 'history', verdict })
+      const summary = await site.historyOn(machine, atMs).catch(() => undefined)
+      statements.push({ atMs, balancer, source: 'history', summary })
     }
   return statements
 }
 
 function compare(site: Site, statements: readonly Statement[], faults: readonly Past[]) {
-  const { requests, gaps, tier } = site
+  const { requests, gaps } = site
   const truth = { requests, gaps, faults }
-  const messages = new Map(tier.balancers.map(machine => [machine.name, site.messagesOf(machine)]))
+  const messages = site.messages()
   return statements
     .toSorted((a, b) => a.atMs - b.atMs)
     .flatMap(statement => {
-      const { atMs, balancer, source, verdict } = statement
-      const told = messages.get(balancer)?.findLast(message => message.atMs <= atMs)?.harm ?? 'none'
+      const { atMs, balancer, source, summary } = statement
+      const told = messages.findLast(message => message.atMs <= atMs)?.status ?? 'ok'
       const objection =
         objectionTo(statement, truth) ??
         (source === 'live' ? objectionToPager(atMs, balancer, told, truth) : undefined)
@@ -129,8 +129,8 @@ function compare(site: Site, statements: readonly Statement[], faults: readonly 
       const fault = faults.findLast(({ sinceMs }) => sinceMs <= atMs)
       const lines = [
         `${timeOf(atMs)}  ${balancer}, ${source}: ${objection}`,
-        `said:     ${verdict === undefined ? 'nothing' : `${verdict.harm}: ${headlineOf(verdict)} ${verdict.detail}`}`,
-        `on_harm:  ${told}`,
+        `said:     ${summary === undefined ? 'nothing' : `${summary.status}: ${summaryLine(summary)} ${summary.detail}`}`,
+        `notify:   ${told}`,
         `fault:    ${fault === undefined ? 'none' : `${fault.what}, from ${timeOf(fault.sinceMs)} to ${timeOf(fault.untilMs)}`}`,
         `before:   ${ledgerText(requests, { sinceMs: atMs - 2 * SLICE_MS, untilMs: atMs - SLICE_MS })}`,
         `last 10s: ${ledgerText(requests, { sinceMs: atMs - SLICE_MS, untilMs: atMs })}`,

@@ -1,10 +1,10 @@
 /**
- * The site of the verdict's run: the balancers lb-1 and lb-2, each with its own address and its own load.
+ * The site of the status check: the balancers lb-1 and lb-2, each with its own address and its own load.
  * Pool `web` has three servers and the backup server `fallback`. The small pool `blog` runs on web-1.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { apiRequest, type Verdict } from '../../../src/api/index.ts'
+import { apiRequest, type Summary } from '../../../src/api/index.ts'
 import { systemClock, systemRandom } from '../../../src/base/index.ts'
 import { AddressTier } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
@@ -69,7 +69,7 @@ export class Site implements AsyncDisposable {
       if (signal === 'STOP') await this.tier.thaw(balancer)
       else this.startAgent(balancer)
       gap.untilMs = Date.now()
-      await eventually(() => this.verdictOn(balancer), Boolean, 100, RECOVERY_MS_MAX)
+      await eventually(() => this.summaryOn(balancer), Boolean, 100, RECOVERY_MS_MAX)
       Object.assign(gap, { answersMs: Date.now() })
     }
   }
@@ -79,22 +79,22 @@ export class Site implements AsyncDisposable {
   }
 
   /** Returns what `muster status` says now. Undefined if the agent does not answer. */
-  async verdictOn({ agent }: Machine): Promise<Verdict | undefined> {
-    const answer = apiRequest(agent.socket, 'GET /v1/harm', {}, AbortSignal.timeout(ASK_MS_MAX))
-    return (await answer.catch(() => undefined))?.verdict
+  async summaryOn({ agent }: Machine): Promise<Summary | undefined> {
+    const answer = apiRequest(agent.socket, 'GET /v1/summary', {}, AbortSignal.timeout(ASK_MS_MAX))
+    return (await answer.catch(() => undefined))?.summary
   }
 
   /** Returns what `muster history --at` says. */
-  async historyOn({ agent }: Machine, at: number): Promise<Verdict | undefined> {
+  async historyOn({ agent }: Machine, at: number): Promise<Summary | undefined> {
     const answer = await apiRequest(agent.socket, 'GET /v1/history', { at })
-    return 'verdict' in answer ? answer.verdict : undefined
+    return 'summary' in answer ? answer.summary : undefined
   }
 
-  /** Lists the messages of `on_harm` on a balancer. */
-  messagesOf({ name }: Machine): { readonly atMs: number; readonly harm: string }[] {
-    return linesOf(join(this.tier.directory, `${name}.told`)).map(line => {
-      const [atMs, harm = ''] = line.split(' ')
-      return { atMs: Number(atMs), harm }
+  /** Lists the messages of `notify`. Both balancers send to one pager. */
+  messages(): { readonly atMs: number; readonly status: string }[] {
+    return linesOf(join(this.tier.directory, 'told')).map(line => {
+      const [atMs, status = ''] = line.split(' ')
+      return { atMs: Number(atMs), status }
     })
   }
 
@@ -175,14 +175,14 @@ export class Site implements AsyncDisposable {
   }
 }
 
-function settingsOf(tier: AddressTier, name: string) {
+function settingsOf(tier: AddressTier) {
   const check = { http: '/', timeout: '2s' }
   const frontends = Object.entries(POOLS).map(([pool, { frontend }]) => [
     pool,
     { bind: `:${frontend}`, pool },
   ])
   return {
-    on_harm: `echo "$(date +%s%3N) $HARM" >> ${join(tier.directory, `${name}.told`)}`,
+    notify: `echo "$(date +%s%3N) $NOTIFY_STATUS" >> ${join(tier.directory, 'told')}`,
     balancer: {
       frontends: Object.fromEntries(
         frontends.map(([pool, frontend]) => [`${pool as string}-in`, frontend]),

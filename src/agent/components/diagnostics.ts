@@ -2,8 +2,8 @@ import { join } from 'node:path'
 import { metricsText } from '../../api/server.ts'
 import type { ReportedDeploys } from '../../deploy/index.ts'
 import {
-  answerWhy,
-  askForVerdict,
+  answerFacts,
+  askForSummary,
   loadFigures,
   loadReport,
   OtherAgents,
@@ -37,19 +37,28 @@ interface DiagnosedParts extends BalancerParts {
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
 export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts): Promise<void> {
-  const { journal, scope, components } = node
-  const sinks = new SinkWatch({ ...node, own: () => parts.shipping.status() })
-  const sources = sourcesOf(node, parts, sinks)
-  scope.defer(sinks.answer())
-  scope.defer(answerWhy(sources))
-  const { reporter, traffic } = (await startReport(node, parts, sources)) ?? {}
+  const { journal, components } = node
+  const others = new OtherAgents(node)
+  const sinks = new SinkWatch({ ...node, others, own: () => parts.shipping.status() })
+  let report: Awaited<ReturnType<typeof startReport>>
+  const sources: Sources = {
+    ...sourcesOf(node, parts),
+    others,
+    sinks: () => sinks.reports(),
+    ownSinks: () => sinks.told(),
+    reported: () => report?.reporter.reported() ?? [],
+    sinceOf: id => report?.reporter.sinceOf(id),
+  }
+  report = await startReport(node, parts, sources)
+  const { reporter, traffic } = report ?? {}
   const askForFigures = async () => {
     const query = { range: '10m' } as const
     return await (traffic?.figures(query) ?? (await loadFigures()).askForFigures(node, query))
   }
   components.add({
     api: {
-      'GET /v1/harm': async () => ({ verdict: await (reporter?.verdict() ?? askForVerdict(node)) }),
+      'GET /v1/summary': async () => ({ summary: await (reporter?.summary() ?? askForSummary(node)) }),
+      'GET /v1/facts': answerFacts(sources),
       'GET /v1/status': () => statusOf({ ...node, balancing: parts.balancing, sources }),
       'GET /v1/history': request => historyOf(journal, request, reporter?.past),
       'GET /v1/scale': async ({ service }) => {
@@ -61,18 +70,17 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
       },
       'GET /v1/why': ({ what }) => whyReport(sources, what, askForFigures),
     },
-    warnings: () => sinks.warnings(),
+    warnings: () => sinks.alerts(),
   })
 }
 
-function sourcesOf(node: NodeContext, parts: DiagnosedParts, sinks: SinkWatch): Sources {
+function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
   const { config, clock, log, serf, keyring, journal, supervisor, components } = node
   const { balancing, configuring, drains } = parts
   return {
     clock,
     log,
     serf,
-    peers: node.peers,
     journal,
     balancer: balancing,
     containers: () =>
@@ -85,12 +93,10 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts, sinks: SinkWatch): 
     addresses: () => parts.addresses?.status() ?? [],
     askForAddresses: async () =>
       (await askForAddresses(serf, node.peers).catch(() => undefined))?.addresses ?? [],
-    others: new OtherAgents(node),
     overview: parts.overview,
     hasJoinList: config.cluster.join.length > 0,
     services: () => supervisor.services(),
-    warnings: () => components.warnings(),
-    sinks: () => sinks.reports(),
+    raised: () => components.warnings(),
     certificates: parts.certificateMessages,
     // After a shutdown of gossip, no balancer can be asked.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
@@ -101,7 +107,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts, sinks: SinkWatch): 
 }
 
 async function startReport(node: NodeContext, parts: DiagnosedParts, sources: Sources) {
-  const { config, clock, serf, peers, keyring, supervisor, journal, scope, components } = node
+  const { config, clock, serf, peers, supervisor, journal, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
   const { Hosts, Reporter, SiteTraffic, TrafficStore } = await loadReport()
@@ -123,13 +129,14 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     supervisor,
     journal,
     config: () => configuring.inForce,
-    canAskOthers: keyring !== undefined && config.api.peer_port !== false,
+    peers,
     deploys: () => deploys.jobs(),
     lastApply: () => configuring.lastApply(),
   })
   components.add({
     api: {
       'GET /v1/report': ({ at }) => reporter.moment(at),
+      'GET /v1/view': ({ changed }) => reporter.view(changed),
       'GET /v1/traffic': () => reporter.traffic(),
       'GET /v1/figures': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),
@@ -137,9 +144,10 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /v1/own-figures': query => traffic.ownFigures(query),
       'GET /v1/own-traffic': query => traffic.ownTraffic(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
-      'GET /metrics': () => metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool)),
+      'GET /metrics': () =>
+        metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool), reporter.alerts()),
     },
-    warnings: () => reporter.warnings(),
+    warnings: () => reporter.raised(),
     // The dashboard's streams end before HAProxy, which would wait for those that pass through it.
     stop: how => reporter.end(how),
   })

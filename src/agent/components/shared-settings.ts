@@ -29,7 +29,7 @@ export function shareSettings(
       await peers.ask(name, 'GET /v1/balancer-settings', {}, { timeoutMs: ANSWER_MS_MAX }),
     )
   const compare = async (name: string): Promise<Warning[]> => {
-    // Other findings name a balancer that does not answer.
+    // Other alerts name a balancer that does not answer.
     const other = await ask(name).catch(() => undefined)
     const own = other && readSharedSettings(answer())
     const paths = own && other ? differingSettings(own, other) : []

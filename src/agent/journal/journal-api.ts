@@ -1,4 +1,4 @@
-import type { HistoryPage, HistoryPools, RequestOf, Verdict } from '../../api/index.ts'
+import type { HistoryPage, HistoryPools, RequestOf, Summary } from '../../api/index.ts'
 import type { Journal, JournalQuery, PoolServer } from '../../journal/index.ts'
 import { matchesName, resolveServer, toNamedServer } from '../../pool/index.ts'
 
@@ -9,10 +9,10 @@ const TIME_MS_MAX = 8.64e15
 export async function historyOf(
   journal: Journal,
   { at, what: subject, since, until, kind, ...page }: RequestOf<'GET /v1/history'>,
-  past?: { verdictAt(atMs: number): Promise<Verdict | undefined> },
+  past?: { summaryAt(atMs: number): Promise<Summary | undefined> },
 ): Promise<HistoryPage | HistoryPools> {
   if (at !== undefined)
-    return { ...(await poolsOf(journal, at, subject)), verdict: await past?.verdictAt(at) }
+    return { ...(await poolsOf(journal, at, subject)), summary: await past?.summaryAt(at) }
   const query = { ...page, sinceMs: since, untilMs: until, kinds: kind }
   if (subject === undefined) return await pageOf(journal, query)
   const servers = journal

@@ -10,7 +10,7 @@ export const HISTORY_KINDS = [
   'outlier',
   'check',
   'agent',
-  'harm',
+  'status',
   'scale',
   'address',
 ] as const
@@ -48,3 +48,30 @@ export const STATE_LIMITS = {
   /** So many entries fit into the body of a request. */
   entriesInRequest: 50,
 } as const
+
+/** The impacts on users, the worst first. `diagnostics/alerts/impacts.ts` explains each. */
+export const IMPACT_CODES = [
+  'down',
+  'cut-off',
+  'none-active',
+  'waiting',
+  'unserved',
+  'backup',
+  'expired',
+  'failing-often',
+  'two-active',
+  'failing',
+  'queue',
+  'no-certificate',
+  'silent',
+  'idle',
+  'backup-down',
+  'unsure',
+  'slow',
+  'unaffected',
+  'no-site',
+  'none',
+] as const
+
+/** The evidence from requests while there is no alert. `stall`: a pool gets requests, and answers none. */
+export const EVIDENCE = ['stall', 'answers', 'nothing'] as const

@@ -89,11 +89,27 @@ export const FailedRequests = z
   .describe('Failed requests that are alike.')
 export type FailedRequests = Infer<typeof FailedRequests>
 
+export const SlowRequests = z
+  .object({
+    pool: text,
+    method: text,
+    path: text.describe('As in `FailedRequests`.'),
+    count: integer,
+    meanMs: number,
+    maxMs: number,
+  })
+  .describe('The requests for one path whose answers began after 250 ms or later.')
+export type SlowRequests = Infer<typeof SlowRequests>
+
 export const FailureList = z.object({
   ...coverage,
   failed: integer.describe("The number of all failed requests in the range, by HAProxy's counters."),
   requests: z.array(FailedRequests).describe('The most frequent are first. At most 20.'),
   others: integer.describe('The number of failed requests that `requests` does not have.'),
+  slow: z
+    .array(SlowRequests)
+    .optional()
+    .describe('The slowest are first. At most 20. Absent if there is none.'),
 })
 export type FailureList = Infer<typeof FailureList>
 

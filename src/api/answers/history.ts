@@ -3,7 +3,7 @@ import { boolean, type Infer, integer, isoTime, number, text, texts, Why } from 
 import type { HISTORY_KINDS } from './constants.ts'
 import { MemberReport } from './members.ts'
 import { ReceiptReport } from './plan.ts'
-import { Verdict } from './report.ts'
+import { Summary } from './report.ts'
 
 const index = integer.describe(
   'Grows with each record, even after a restart or if the clock is set back.',
@@ -102,7 +102,9 @@ export const AgentRecord = record('agent', {
   missing: integer.optional().describe('Number of records that were lost in a gap.'),
 }).describe('Something happened to the agent.')
 
-export const HarmRecord = record('harm', Verdict.shape).describe('The headline of the report changed.')
+export const StatusRecord = record('status', Summary.shape).describe(
+  'The summary of the report changed.',
+)
 
 export const ScaleRecord = record('scale', {
   service: text,
@@ -130,7 +132,7 @@ export const HistoryRecord = z
     OutlierRecord,
     CheckRecord,
     AgentRecord,
-    HarmRecord,
+    StatusRecord,
     ScaleRecord,
     AddressRecord,
   ])
@@ -169,7 +171,7 @@ export const HistoryPools = z
       .object({ event: text, at: isoTime })
       .optional()
       .describe('The last start, stop or handover of the agent before `at`.'),
-    verdict: Verdict.optional().describe('The headline at that time. Only on balancers.'),
+    summary: Summary.optional().describe('The summary at that time. Only on balancers.'),
     whole: boolean.describe('False if servers may be missing, because some records are damaged.'),
     begins,
   })

@@ -8,20 +8,20 @@ import { AnswerTimes, MissingBalancer } from './figures.ts'
 import { ScaleReport } from './scale.ts'
 import { SinkReport } from './sinks.ts'
 
-export const Harm = z
-  .enum(['none', 'reserve', 'users', 'unknown'])
+export const Status = z
+  .enum(['ok', 'degraded', 'outage', 'unknown'])
   .describe(
-    '`users`: requests fail, wait or go to a backup server now, or cannot arrive. `reserve`: something is missing, or a few requests fail. ' +
-      '`none`: nothing is missing and no request fails. `unknown`: a past time in which the agent did not run, or no balancer has answered. docs/dashboard.md has the exact limits.',
+    '`outage`: requests fail, wait or go to a backup server now, or cannot arrive. `degraded`: something is missing, or a few requests fail. ' +
+      '`ok`: nothing is missing and no request fails. `unknown`: a past time in which the agent did not run, or no balancer has answered. docs/dashboard.md has the exact limits.',
   )
-export type Harm = Infer<typeof Harm>
+export type Status = Infer<typeof Status>
 
-export const Verdict = z
+export const Summary = z
   .object({
-    harm: Harm,
-    trouble: text.describe('The trouble, such as `web-2 keeps crashing.` Or `All is well.`'),
-    users: text.describe(
-      'The effect on users, such as `Users are not affected.` Can be empty if all is well.',
+    status: Status,
+    title: text.describe('The worst alert, such as `web-2 keeps crashing.` Or `All is well.`'),
+    impact: text.describe(
+      'The impact on users, such as `Users are not affected.` Can be empty if all is well.',
     ),
     detail: text.describe('The cause as a quote, and what still works.'),
     sinceMs: number
@@ -29,8 +29,8 @@ export const Verdict = z
       .describe('The start of the trouble. It stays for ten minutes after the trouble is over.'),
     server: text.optional().describe('The `id` of the server that the trouble is about.'),
   })
-  .describe('The headline of the report.')
-export type Verdict = Infer<typeof Verdict>
+  .describe('The summary of the report.')
+export type Summary = Infer<typeof Summary>
 
 export const ReportStep = z.object({
   advice: text.describe('For example `Read its log.`'),
@@ -60,7 +60,7 @@ export const ReportAddress = z
         ),
       }),
     ),
-    notes: texts.describe('Its problems that are no trouble now, so that `problems` lacks them.'),
+    notes: texts.describe('Its alerts below the level `error`.'),
   })
   .describe('An address that the balancers share.')
 export type ReportAddress = Infer<typeof ReportAddress>
@@ -207,19 +207,19 @@ export const HealthReport = z
       .describe(
         'Numbers of members that this node hears, and that it should hear. Both count this node.',
       ),
-    verdict: Verdict,
-    next: ReportStep.optional().describe('The next step for the trouble of the headline.'),
-    problems: z
+    summary: Summary,
+    next: ReportStep.optional().describe('The next step for the alert of the summary.'),
+    alerts: z
       .array(
         z.object({
-          trouble: text.describe('As in a headline.'),
+          title: text.describe('As in the summary.'),
           sentence: text,
           server: text.optional(),
           isRefusal: boolean.optional().describe('True if `refusals` has all of its containers.'),
         }),
       )
       .describe(
-        'The troubles that the headline does not name, each with its cause. The worst is first. At most 20.',
+        'The errors that the summary does not name, each with its cause. The worst is first. At most 20.',
       ),
     addresses: texts.describe('The addresses on which this balancer takes requests, such as `:443`.'),
     balancers: z.array(ReportBalancer).describe('This node is first.'),
@@ -313,8 +313,8 @@ export const ReportEvent = z
   .describe('A server-sent event. Its `data` is JSON.')
 export type ReportEvent = Infer<typeof ReportEvent>
 
-export const Headline = z.object({
-  verdict: Verdict.optional().describe('Absent if no balancer is alive.'),
+export const SummaryAnswer = z.object({
+  summary: Summary.optional().describe('Absent if no balancer is alive.'),
 })
 
 export const Metrics = z

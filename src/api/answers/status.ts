@@ -5,7 +5,7 @@ import { boolean, type Infer, integer, number, text, texts, Why } from './common
 import { ReportContainer } from './report.ts'
 import { ScaleReport } from './scale.ts'
 import { SinkReport } from './sinks.ts'
-import { FindingReport } from './why.ts'
+import { AlertReport } from './why.ts'
 
 export const ServiceReport = z.object({
   name: text,
@@ -115,11 +115,12 @@ export const AgentStatus = z.object({
     .describe(
       'The sinks of `log.ship`, if this host has one. A balancer also has those of other hosts, as they were about 10 s ago.',
     ),
-  warnings: texts.optional(),
-  findings: z
-    .array(FindingReport)
+  alerts: z
+    .array(AlertReport)
     .optional()
-    .describe('Findings of `muster doctor`, made without asking other nodes. The worst is first.'),
+    .describe(
+      'The alerts of `muster doctor`, from the last answers of other nodes. The worst is first.',
+    ),
 })
 export type AgentStatus = Infer<typeof AgentStatus>
 

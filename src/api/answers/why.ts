@@ -1,27 +1,23 @@
 import * as z from 'zod'
+import { LEVELS } from '../../base/index.ts'
 import { boolean, type Infer, number, text, texts } from './common.ts'
 import { FailureList } from './figures.ts'
 import { HistoryRecord } from './history.ts'
 
-export const WhySeverity = z
-  .enum(['ok', 'wished', 'wrong'])
-  .describe(
-    '`ok`: all is well. `wished`: an operator is the cause, or the site is not harmed. `wrong`: somebody must act.',
-  )
-export type WhySeverity = Infer<typeof WhySeverity>
-
-export const FindingReport = z
+export const AlertReport = z
   .object({
     code: text.describe('Codes never change. docs/why.md lists them, and says what to do about each.'),
-    severity: WhySeverity,
-    isWarning: z
-      .boolean()
-      .describe('True for problems, and for other findings that make `muster doctor` fail.'),
+    level: z
+      .enum(LEVELS)
+      .describe(
+        '`muster doctor` fails from `warning`. An `error` counts for the status, and for `notify`.',
+      ),
     sentence: text,
-    about: text.describe('The name of the server, service, pool or node.'),
+    sinceMs: number.optional().describe('The Unix time since which a balancer has had this error.'),
+    subject: text.describe('The name of the server, service, pool or node.'),
   })
-  .describe('A finding about a server, a service, a pool or a node.')
-export type FindingReport = Infer<typeof FindingReport>
+  .describe('An alert about a server, a service, a pool or a node.')
+export type AlertReport = Infer<typeof AlertReport>
 
 const WhyFact = z.union([text, number, boolean, texts])
 export type WhyFact = Infer<typeof WhyFact>
@@ -43,8 +39,8 @@ export const WhyReport = z.object({
     .optional()
     .describe('The name or address in the question. Absent: the report is about this node.'),
   node: text.describe('The node that wrote the report.'),
-  verdict: FindingReport,
-  also: z.array(FindingReport).describe('Further findings, the worst first.'),
+  answer: AlertReport,
+  also: z.array(AlertReport).describe('Further alerts, the worst first.'),
   failures: z
     .array(FailureList)
     .optional()
@@ -52,5 +48,8 @@ export const WhyReport = z.object({
   evidence: z.array(WhyEvidence),
   records: z.array(HistoryRecord).describe("The journal's newest records about the subject."),
   silent: texts.describe('Nodes that did not answer.'),
+  needsKey: boolean
+    .optional()
+    .describe('True if other nodes were not asked, because the ring has no key.'),
 })
 export type WhyReport = Infer<typeof WhyReport>

@@ -62,8 +62,8 @@ export async function runApply(options: ApplyOptions): Promise<void> {
 
 /** A pool keeps its last servers while its new list cannot be used. Then the change is not in force yet. */
 async function reportUnusableLists(options: ApplyOptions): Promise<void> {
-  const { findings = [] } = await apiRequest(socketOf(options), 'GET /v1/status')
-  for (const { code, sentence } of findings) {
+  const { alerts = [] } = await apiRequest(socketOf(options), 'GET /v1/status')
+  for (const { code, sentence } of alerts) {
     if (['list-unknown', 'list-shrunk', 'list-refused'].includes(code))
       printMessage(printable(sentence))
     if (code === 'list-unknown') process.exitCode = EXIT.failed

@@ -1,35 +1,26 @@
 import { expect, test } from 'vitest'
-import type { FindingReport } from '../../api/index.ts'
-import { findingsIn } from './doctor.ts'
+import type { AlertReport } from '../../api/index.ts'
+import { alertsIn } from './doctor.ts'
 import { withoutQuoted } from '../output/table.ts'
 
-const found = (
-  code: string,
-  severity: FindingReport['severity'],
-  isWarning = severity === 'wrong',
-) => ({
+const found = (code: string, level: AlertReport['level']) => ({
   code,
-  severity,
-  isWarning,
-  sentence: `it is ${code}`,
-  about: 'x',
+  level,
+  subject: 'lb',
+  sentence: code,
 })
 
-test('doctor finds nothing when all is well, even if a service has restarted', () => {
-  expect(findingsIn({ verdict: found('well', 'ok'), also: [found('drift', 'ok')] }).findings).toEqual(
-    [],
-  )
+test('doctor prints no good state and no event', () => {
+  expect(alertsIn({ answer: found('well', 'ok'), also: [found('drift', 'info')] })).toEqual([])
 })
 
-test('doctor prints the findings of muster why in the same order, with codes for programs', () => {
-  const [empty, back] = [found('pool-empty', 'wrong'), found('rolled-back', 'wished', true)]
-  const advice = found('missing-setting', 'ok', true)
-  const { findings, details } = findingsIn({
-    verdict: empty,
-    also: [back, found('drift', 'ok'), advice],
-  })
-  expect(findings).toEqual(['it is pool-empty', 'it is rolled-back', 'it is missing-setting'])
-  expect(details).toEqual([empty, back, advice])
+test('doctor prints the alerts of muster why in the same order', () => {
+  const [answer, ...also] = [
+    found('pool-empty', 'error'),
+    found('rolled-back', 'warning'),
+    found('drained', 'intended'),
+  ]
+  expect(alertsIn({ answer, also })).toEqual([answer, ...also])
 })
 
 test('doctor prints a sentence once, even if that of a pool quotes it', () => {

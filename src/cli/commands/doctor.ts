@@ -1,9 +1,13 @@
 import { apiRequest, type WhyReport } from '../../api/index.ts'
+import { isAtLeast } from '../../base/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, print, printJson } from '../output/output.ts'
+import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { printableLines, withoutQuoted } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
+
+export const NEEDS_KEY =
+  'other hosts were not asked: agents ask each other only with a ring key (muster keygen, cluster.encrypt)'
 
 export const command: CommandSpec = {
   options: [],
@@ -13,21 +17,21 @@ export const command: CommandSpec = {
 }
 
 /**
- * Prints the findings of `muster why` without the evidence. The exit status is 1 if one of
- * them is a warning.
+ * Prints the alerts of `muster why` without the evidence. The exit status is 1 if one of
+ * them is a warning or an error.
  */
 async function runDoctor(options: ApiOptions): Promise<void> {
   const isJson = formatOf(options) === 'json'
-  const { findings, details } = findingsIn(await apiRequest(socketOf(options), 'GET /v1/why'))
-  if (isJson) printJson({ findings, details })
-  else
-    print(withoutQuoted(findings).map(printableLines).join('\n') || 'The agent has found no problems')
-  if (details.some(({ isWarning }) => isWarning)) process.exitCode = EXIT.failed
+  const report = await apiRequest(socketOf(options), 'GET /v1/why')
+  const alerts = alertsIn(report)
+  const sentences = withoutQuoted(alerts.map(({ sentence }) => sentence))
+  if (isJson) printJson({ alerts })
+  else print(sentences.map(printableLines).join('\n') || 'The agent has found no problems')
+  if (report.needsKey === true && !isJson) printMessage(NEEDS_KEY)
+  if (alerts.some(alert => isAtLeast('warning', alert))) process.exitCode = EXIT.failed
 }
 
-/** Returns the findings that need attention, as sentences and with their codes. */
-export function findingsIn({ verdict, also }: Pick<WhyReport, 'verdict' | 'also'>) {
-  // The finding `missing-setting` is a warning, although its severity is `ok`.
-  const details = [verdict, ...also].filter(({ severity, isWarning }) => severity !== 'ok' || isWarning)
-  return { findings: details.map(({ sentence }) => sentence), details }
+/** Returns the alerts that need attention. */
+export function alertsIn({ answer, also }: Pick<WhyReport, 'answer' | 'also'>) {
+  return [answer, ...also].filter(alert => isAtLeast('intended', alert))
 }

@@ -1,7 +1,7 @@
 import { apiRequest } from '../../api/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
-import { findingsIn } from './doctor.ts'
+import { alertsIn } from './doctor.ts'
 
 /**
  * Says after a failed restart that users are affected, if one of the service's pools has no server left.
@@ -13,8 +13,8 @@ export async function warnIfPoolIsEmpty(
   { node, service }: { readonly node: string | undefined; readonly service: string },
 ): Promise<void> {
   const report = await apiRequest(socket, 'GET /v1/why').catch(() => undefined)
-  const findings = report === undefined ? [] : findingsIn(report).details
-  const empty = findings.find(({ code, about }) => code === 'pool-empty' && pools.includes(about))
+  const alerts = report === undefined ? [] : alertsIn(report)
+  const empty = alerts.find(({ code, subject }) => code === 'pool-empty' && pools.includes(subject))
   if (empty === undefined) return
   const status = await apiRequest(socket, 'GET /v1/status', { node }).catch(() => undefined)
   const hasFixedPort = status?.services.some(
@@ -23,5 +23,5 @@ export async function warnIfPoolIsEmpty(
   const advice = hasFixedPort
     ? '. To keep the old version until a new one is ready, set `port: auto`'
     : ''
-  printMessage(`users are affected: pool ${printable(empty.about)} has no server in traffic${advice}`)
+  printMessage(`users are affected: pool ${printable(empty.subject)} has no server in traffic${advice}`)
 }

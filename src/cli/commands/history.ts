@@ -1,4 +1,4 @@
-import { apiRequest, columnsOf, headlineOf, HISTORY_KINDS } from '../../api/index.ts'
+import { apiRequest, columnsOf, summaryLine, HISTORY_KINDS } from '../../api/index.ts'
 import type { HistoryPools, HistoryRecord, RequestOf } from '../../api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
@@ -17,7 +17,7 @@ export const command: CommandSpec = {
     option('--until <TIME>', 'only records until this time'),
     option(
       '--kind <KINDS>',
-      'only some of member,service,receipt,command,guard,outlier,check,agent,harm',
+      'only some of member,service,receipt,command,guard,outlier,check,agent,status',
     ),
     option('-n, --number <COUNT>', 'only the newest records (default: 50, or 10000 with --since)'),
   ],
@@ -91,7 +91,7 @@ export function poolsHeading(answer: HistoryPools, nowMs: number): string[] {
   const time = `${formatTime(atMs, nowMs)} (${zoneOf(atMs)})`
   if (!hasRecords) return [`the journal has no records for ${time}${journalStartText(answer, nowMs)}`]
   const heading = [servers.length === 0 ? `no such server was in a pool at ${time}` : `at ${time}:`]
-  if (answer.verdict !== undefined) heading.push(printable(headlineOf(answer.verdict)))
+  if (answer.summary !== undefined) heading.push(printable(summaryLine(answer.summary)))
   const agentTime = agent === undefined ? '' : formatTime(Date.parse(agent.at), nowMs)
   if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
   if (agent?.event === 'handed over')

@@ -289,7 +289,10 @@ test.each([true, false])(
         services: [{ name: 'web', state: 'backoff', pool: 'web', hasAutoPort }],
       }),
       'GET /v1/rollout': () => ({ ...READY, state: 'failed' }),
-      'GET /v1/why': () => ({ verdict: { code: 'pool-empty', about: 'web' }, also: [] }),
+      'GET /v1/why': () => ({
+        answer: { code: 'pool-empty', level: 'error', subject: 'web' },
+        also: [],
+      }),
     })
     const { stderr } = await run()
     expect(stderr).toContain('users are affected')

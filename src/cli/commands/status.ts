@@ -3,11 +3,11 @@ import {
   type AgentStatus,
   apiRequest,
   type CertificateReport,
-  headlineOf,
+  summaryLine,
   type SinkReport,
-  type Verdict,
+  type Summary,
 } from '../../api/index.ts'
-import { formatAge, messageOf } from '../../base/index.ts'
+import { formatAge, isAtLeast, messageOf } from '../../base/index.ts'
 import { addressBalancerText, addressRole } from '../../messages/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
@@ -32,13 +32,13 @@ async function runStatus(options: ApiOptions): Promise<void> {
   const socket = socketOf(options)
   const own = await apiRequest(socket, 'GET /v1/status')
   // The status is shown even if no balancer answers.
-  const [{ verdict }, addresses] = await Promise.all([
-    apiRequest(socket, 'GET /v1/harm').catch(() => ({ verdict: undefined })),
+  const [{ summary }, addresses] = await Promise.all([
+    apiRequest(socket, 'GET /v1/summary').catch(() => ({ summary: undefined })),
     own.balancer === undefined ? askForAddresses(socket) : own.addresses,
   ])
   const status = { ...own, addresses }
-  if (format === 'json') return printJson({ verdict, ...status })
-  print([verdict && verdictText(verdict), statusText(status)].filter(Boolean).join('\n\n'))
+  if (format === 'json') return printJson({ summary, ...status })
+  print([summary && summaryText(summary), statusText(status)].filter(Boolean).join('\n\n'))
   // A balancer's table of servers already shows the drains.
   if (status.balancer === undefined) await printOwnDrains(socket, status.node)
 }
@@ -50,12 +50,12 @@ async function askForAddresses(socket: string): Promise<AgentStatus['addresses']
   return list?.addresses.length ? list.addresses : undefined
 }
 
-/** Returns the headline, and below it the details. */
-function verdictText(verdict: Verdict): string {
-  const { harm, detail, sinceMs } = verdict
-  const isOver = harm === 'none' || sinceMs === undefined
+/** Returns the summary, and below it the details. */
+function summaryText(summary: Summary): string {
+  const { status, detail, sinceMs } = summary
+  const isOver = status === 'ok' || sinceMs === undefined
   const began = isOver ? '' : `It began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
-  const lines = [`${headlineOf(verdict)} (harm: ${harm})`, `${began} ${detail}`.trim()]
+  const lines = [`${summaryLine(summary)} (status: ${status})`, `${began} ${detail}`.trim()]
   return lines.filter(Boolean).map(printable).join('\n')
 }
 
@@ -72,7 +72,7 @@ async function printOwnDrains(socket: string, server: string): Promise<void> {
 
 /** Formats the output of `muster status`. */
 export function statusText(status: AgentStatus): string {
-  const { node, version, pid, services, balancer, findings, warnings = [] } = status
+  const { node, version, pid, services, balancer, alerts = [] } = status
   const counts = Object.entries(status.members).filter(([, count]) => count > 0)
   const memberCounts = counts.map(([state, count]) => `${count} ${state}`).join(', ')
   const parts = [`node ${node}  muster ${version}  pid ${pid}  members: ${memberCounts}`]
@@ -89,15 +89,12 @@ export function statusText(status: AgentStatus): string {
   if (status.addresses !== undefined) parts.push(addressTable(status.addresses))
   if (balancer !== undefined) parts.push(...balancerParts(balancer))
   if (status.sinks !== undefined) parts.push(sinkTable(status.sinks))
-  // Newer agents send `findings`, and include the advice in `warnings`.
-  const advice = findings === undefined ? (balancer?.advice ?? []) : []
-  if (advice.length > 0) parts.push(advice.map(sentence => `advice: ${sentence}`).join('\n'))
-  if (warnings.length > 0)
-    parts.push(
-      withoutQuoted(warnings)
-        .map(sentence => `warning: ${sentence}`)
-        .join('\n'),
-    )
+  const shown = alerts.filter(alert => isAtLeast('notice', alert))
+  const sentences = withoutQuoted(shown.map(({ sentence }) => sentence))
+  const lines = shown
+    .filter(({ sentence }) => sentences.includes(sentence))
+    .map(({ level, sentence }) => `${level}: ${sentence}`)
+  if (lines.length > 0) parts.push(lines.join('\n'))
   return printableLines(parts.join('\n\n')).trimEnd()
 }
 

@@ -105,7 +105,7 @@ async function askForReport(socket: string, preferred?: string, quit?: AbortSign
   }
   const askBalancer = async (node?: string): Promise<Screen> => {
     const moment = await ask(signal => apiRequest(socket, 'GET /v1/report', { node }, signal))
-    if (moment.report.verdict.harm === 'none' && !moment.traffic?.total.failed) return moment
+    if (moment.report.summary.status === 'ok' && !moment.traffic?.total.failed) return moment
     const query = { node, range: '10m' } as const
     const failures = ask(signal => apiRequest(socket, 'GET /v1/failures', query, signal))
     return { ...moment, failures: await failures.catch(() => undefined) }

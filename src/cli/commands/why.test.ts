@@ -6,27 +6,24 @@ const REPORT: WhyReport = {
   what: 'web-2',
   node: 'lb-1',
   silent: [],
-  verdict: {
-    code: 'check-status',
-    severity: 'wrong',
-    isWarning: true,
+  answer: {
+    code: 'check-fails',
+    level: 'error',
     sentence: 'web-2 is out of pool web: GET / answered 500',
-    about: 'web-2',
+    subject: 'web-2',
   },
   also: [
     {
       code: 'silent',
-      severity: 'wrong',
-      isWarning: true,
+      level: 'error',
       sentence: 'its agent gives no answer',
-      about: 'web-2',
+      subject: 'web-2',
     },
     {
       code: 'rolled-back',
-      severity: 'wished',
-      isWarning: true,
+      level: 'intended',
       sentence: 'lb-1 serves generation 1',
-      about: 'lb-1',
+      subject: 'lb-1',
     },
   ],
   evidence: [
@@ -50,7 +47,7 @@ const REPORT: WhyReport = {
   ],
 }
 
-test('why prints the most important finding first, then the others, the evidence and the last records', () => {
+test('why prints the most important alert first, then the others, the evidence and the last records', () => {
   const lines = whyText(REPORT, Date.parse('2026-11-21T12:01:00Z')).split('\n')
   expect(lines[0]).toBe('web-2 is out of pool web: GET / answered 500')
   expect(lines.slice(2, 5)).toEqual([
@@ -74,19 +71,19 @@ test('why prints the most important finding first, then the others, the evidence
   expect(lines.at(-1)).toContain('drained by anna')
 })
 
-test('why prints the finding of a server once if the sentence of its pool quotes it', () => {
-  const sentence = `pool web has no server in traffic: ${REPORT.verdict.sentence}`
-  const verdict = { ...REPORT.verdict, code: 'pool-empty', sentence }
-  const report = { ...REPORT, verdict, also: [REPORT.verdict], evidence: [], records: [] }
+test('why prints the alert of a server once if the sentence of its pool quotes it', () => {
+  const sentence = `pool web has no server in traffic: ${REPORT.answer.sentence}`
+  const answer = { ...REPORT.answer, code: 'pool-empty', sentence }
+  const report = { ...REPORT, answer, also: [REPORT.answer], evidence: [], records: [] }
   expect(whyText(report, 0)).toBe(sentence)
 })
 
 test('text from other hosts cannot move the cursor or start a new line', () => {
-  const verdict = { ...REPORT.verdict, sentence: 'web\n\u001b[2J' }
+  const answer = { ...REPORT.answer, sentence: 'web\n\u001b[2J' }
   const evidence = [
     { from: 'gossip', about: 'a\nb', seenBy: 'lb-1', facts: { tags: ['x\r\ny'] } },
   ] as const
-  expect(whyText({ ...REPORT, verdict, also: [], evidence, records: [] }, 0)).toBe(
+  expect(whyText({ ...REPORT, answer, also: [], evidence, records: [] }, 0)).toBe(
     'web\uFFFD\uFFFD[2J\n\ngossip: a\uFFFDb, as lb-1 sees it\n  tags  x\uFFFD\uFFFDy',
   )
 })

@@ -3,7 +3,8 @@ import { formatAge } from '../../base/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
-import { failureLines, failuresTitle } from '../output/failures-text.ts'
+import { failureLines, failuresTitle, slowLines } from '../output/failures-text.ts'
+import { NEEDS_KEY } from './doctor.ts'
 import { historyTable } from './history.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable, printable } from '../output/table.ts'
@@ -31,25 +32,29 @@ async function runWhy(what: string | undefined, options: ApiOptions): Promise<vo
   const isJson = formatOf(options) === 'json'
   const query = what === undefined ? {} : { what }
   const report = await apiRequest(socketOf(options), 'GET /v1/why', query)
-  if (report.verdict.severity === 'wrong') process.exitCode = EXIT.failed
+  if (report.answer.level === 'error') process.exitCode = EXIT.failed
   if (isJson) return printJson(report)
   print(whyText(report, Date.now()))
+  if (report.needsKey === true) printMessage(NEEDS_KEY)
   if (report.silent.length > 0) printMessage(`no answer from ${joinNames(report.silent)}`)
 }
 
 /** Formats the output of `muster why`: first the reason, then the facts. */
 export function whyText(
-  { verdict, also, failures = [], evidence, records }: WhyReport,
+  { answer, also, failures = [], evidence, records }: WhyReport,
   nowMs: number,
 ): string {
-  const parts = [printable(verdict.sentence)]
-  // `-` marks what is wrong, and `+` all other findings.
+  const parts = [printable(answer.sentence)]
+  // `-` marks what is wrong, and `+` all other alerts.
   const others = also
-    .filter(finding => !verdict.sentence.includes(finding.sentence))
-    .map(finding => `  ${finding.severity === 'wrong' ? '-' : '+'} ${printable(finding.sentence)}`)
+    .filter(alert => !answer.sentence.includes(alert.sentence))
+    .map(alert => `  ${alert.level === 'error' ? '-' : '+'} ${printable(alert.sentence)}`)
   if (others.length > 0) parts.push(['and also:', ...others].join('\n'))
-  for (const list of failures)
-    parts.push([`${failuresTitle(list)}:`, ...failureLines(list, FAILURES_SHOWN)].join('\n  '))
+  for (const list of failures) {
+    if (list.failed > 0)
+      parts.push([`${failuresTitle(list)}:`, ...failureLines(list, FAILURES_SHOWN)].join('\n  '))
+    if (list.slow !== undefined) parts.push(slowLines(list, FAILURES_SHOWN).join('\n  '))
+  }
   parts.push(...evidence.map(evidenceText))
   if (records.length > 0) parts.push(historyTable(records, nowMs))
   return parts.join('\n\n')

@@ -44,7 +44,7 @@ export async function waitForActive(socket: string, waitMsMax = ACTIVE_MS_MAX): 
     return free.length === 0
   }
   if (await poll(areHeld, { pauseMs: POLL_MS, timeoutMs: waitMsMax })) return []
-  const { findings = [] } = await apiRequest(socket, 'GET /v1/status')
-  const causes = findings.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-none-active')
+  const { alerts = [] } = await apiRequest(socket, 'GET /v1/status')
+  const causes = alerts.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-none-active')
   return [...free.map(ip => `no balancer holds ${ip}`), ...causes.map(({ sentence }) => sentence)]
 }

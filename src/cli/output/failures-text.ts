@@ -34,3 +34,20 @@ export function failureLines(
     ...notes.map(printable),
   ]
 }
+
+/** Lists the slowest paths, with a title. Empty if no answer was slow. */
+export function slowLines({ slow = [], fromMs, untilMs }: FailureList, rowsMax: number): string[] {
+  if (slow.length === 0) return []
+  const rows = slow
+    .slice(0, rowsMax)
+    .map(({ count, method, path, meanMs, maxMs }) => [
+      `${count}×`,
+      `${method} ${path}`,
+      `mean ${meanMs} ms`,
+      `longest ${maxMs} ms`,
+    ])
+  return [
+    `The slowest answers in the last ${formatAge(untilMs - fromMs)}:`,
+    ...formatTable(rows).split('\n'),
+  ]
+}

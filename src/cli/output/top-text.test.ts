@@ -16,14 +16,14 @@ function screenOf(note: string, size: Size): string[] {
     report: {
       node: 'lb',
       hears: { alive: 3, all: 3 },
-      problems: [],
+      alerts: [],
       addresses: [],
       balancers: [],
       routes: [],
-      verdict: {
-        harm: 'reserve',
-        trouble: `web-2 ${note}.`,
-        users: 'Users are not affected.',
+      summary: {
+        status: 'degraded',
+        title: `web-2 ${note}.`,
+        impact: 'Users are not affected.',
         detail: '',
       },
       pools: [
@@ -49,7 +49,7 @@ function screenOf(note: string, size: Size): string[] {
   return reportLines(moment, size).map(line => lineText(line, size.columns, false))
 }
 
-test('a small terminal shows the headline, the server that needs a look, and every pool', () => {
+test('a small terminal shows the summary, the server that needs a look, and every pool', () => {
   expect(screenOf('keeps crashing', { columns: 80, rows: 16 }).join('\n')).toMatchInlineSnapshot(`
     "web-2 keeps crashing. Users are not affected.
     Requests 120/s   Failed 0.1/s   Waiting 0   Median 12 ms   95 % 45 ms

@@ -2,7 +2,7 @@
 import {
   type FailureList,
   type Figures,
-  headlineOf,
+  summaryLine,
   type ReportMoment,
   type ReportPool,
   type ReportServer,
@@ -27,7 +27,7 @@ export interface Line {
 }
 
 /** The colours of the page: amber needs a look, and red means that users are affected. */
-const STYLES = { none: '1', reserve: '1;33', users: '1;97;41', look: '33', title: '1', faint: '2' }
+const STYLES = { ok: '1', degraded: '1;33', outage: '1;97;41', look: '33', title: '1', faint: '2' }
 const MARKS = { ready: '●', draining: '◐', drained: '◐', out: '✕' }
 const BLANK: Line = { text: '' }
 const NAME_CHARACTERS_MAX = 30
@@ -37,16 +37,16 @@ const CHANGES_MAX = 5
 /** Returns the site as lines. If they do not fit, servers that are well are left out first. */
 export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
   const { traffic, failures } = moment
-  const { node, verdict, balancers, pools, jobs, changes } = moment.report
+  const { node, summary, alerts, balancers, pools, jobs, changes } = moment.report
   const hasOthers = Object.keys(traffic?.balancers ?? {}).some(name => name !== node)
   const isMeasured = hasOthers || !balancers[0]?.isDown
   const titleOf = (pool: string) => pools.find(({ name }) => name === pool)?.title ?? pool
   const head = [
     ...wrap(
-      { text: headlineOf(verdict), style: verdict.harm === 'unknown' ? 'faint' : verdict.harm },
+      { text: summaryLine(summary), style: summary.status === 'unknown' ? 'faint' : summary.status },
       columns,
     ),
-    ...wrap({ text: verdict.detail }, columns),
+    ...wrap({ text: summary.detail }, columns),
     ...wrap({ text: figuresText(isMeasured ? traffic?.total : undefined) }, columns),
     ...(isMeasured ? (traffic?.missing ?? []) : []).map(({ name, why }) => ({
       text: `These figures are without ${name}, which ${why}.`,
@@ -62,6 +62,10 @@ export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
     ({ atMs, what, why }) => `${timeOf(atMs)}  ${what}${why === '' ? '' : `: ${why}`}`,
   )
   const tail = [
+    ...section(
+      'Also needs a look',
+      alerts.slice(0, sectionRows).map(({ sentence }) => sentence),
+    ),
     ...(failures?.failed
       ? section(failuresTitle(failures), failureLines(failures, sectionRows, titleOf))
       : []),
@@ -74,9 +78,9 @@ export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
 /** Says that the agent is gone. Old figures are not shown, because they would look like new ones. */
 export function silenceLines(problem: string, last: ReportMoment, { columns }: Size): Line[] {
   const lines: Line[] = [
-    { text: 'Nothing is known about the site now. Asking again each second.', style: 'reserve' },
+    { text: 'Nothing is known about the site now. Asking again each second.', style: 'degraded' },
     { text: problem },
-    { text: `At ${timeOf(last.atMs)}: ${headlineOf(last.report.verdict)}`, style: 'faint' },
+    { text: `At ${timeOf(last.atMs)}: ${summaryLine(last.report.summary)}`, style: 'faint' },
   ]
   return lines.flatMap(line => wrap(line, columns))
 }

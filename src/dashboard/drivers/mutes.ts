@@ -1,4 +1,4 @@
-/** Muted troubles stay in this browser. The agent does not know of them, so `on_harm` and other people miss nothing. */
+/** Muted troubles stay in this browser. The agent does not know of them, so `notify` and other people miss nothing. */
 import { mutes, nowMs } from '../state.ts'
 import { DAY_MS } from '../words.ts'
 
@@ -14,9 +14,9 @@ export function followMutes(): void {
 }
 
 /** Mutes a trouble for a day, or ends that. */
-export function setMute(trouble: string, isOn: boolean): void {
-  const others = Object.entries(mutes.value).filter(([other]) => other !== trouble)
-  const all = isOn ? [...others, [trouble, nowMs.value + DAY_MS] as const] : others
+export function setMute(title: string, isOn: boolean): void {
+  const others = Object.entries(mutes.value).filter(([other]) => other !== title)
+  const all = isOn ? [...others, [title, nowMs.value + DAY_MS] as const] : others
   mutes.value = Object.fromEntries(all.slice(-MUTES_MAX))
   localStorage.setItem(STORED, JSON.stringify(mutes.value))
 }

@@ -41,11 +41,11 @@ export const openServer = computed((): Subject | undefined => {
 export const openId = computed(() => openServer.value?.server.id)
 
 const worst = computed(() => {
-  const verdict = liveReport.value?.verdict
+  const summary = liveReport.value?.summary
   // The list of many sites has the trouble at its top, and needs the room.
-  if (verdict === undefined || hasManySites.value || place.value.site || place.value.view)
+  if (summary === undefined || hasManySites.value || place.value.site || place.value.view)
     return undefined
-  return verdict.harm === 'none' || isMuted(verdict.trouble) ? undefined : verdict.server
+  return summary.status === 'ok' || isMuted(summary.title) ? undefined : summary.server
 })
 // The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
 effect(() => {

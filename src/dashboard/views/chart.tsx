@@ -123,7 +123,7 @@ export function Chart({ title, lines, format, tone }: Props) {
           />
         ))}
         <path class={`bars ${tone}`} d={bars.join('')} />
-        {mark(report.value?.verdict.sinceMs, 'since')}
+        {mark(report.value?.summary.sinceMs, 'since')}
         {mark(pointedMs.value ?? past.value?.atMs, 'pointer')}
       </svg>
       {charts.value.answer && (

@@ -1,10 +1,10 @@
-/** The requests that have failed: their status, their path and their server. */
+/** The requests that have failed, with their status, path and server, and those that were slow. */
 import type { FailedRequests, FailureList } from '../../api/index.ts'
 import { formatCount } from '../../base/format.ts'
 import { RANGE_POLL_MS, useAnswer } from '../drivers/polling.ts'
 import { nameOf, openSite, sites, titleOf } from '../sites.ts'
 import { badClass, charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
-import { DAY_MS, moment, RANGE_NAMES, sentence } from '../words.ts'
+import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { useFirst } from './lists.tsx'
 
 const ROWS_SHOWN = 5
@@ -14,15 +14,66 @@ const NEW_MS = 15_000
 /** Failed requests that differ only in their server. */
 type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string[] }
 
-/** The overview has this list only if requests have failed. @param pool undefined: of all sites */
+/** @param pool undefined: of all sites */
 export function Failures({ pool }: { pool: string | undefined }) {
-  const isWanted = !past.value && (pool !== undefined || (charts.value.answer?.series.failed ?? 0) > 0)
-  const query = isWanted ? { range: range.value, pool } : undefined
+  const query = past.value ? undefined : { range: range.value, pool }
   const { answer, error } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS[range.value])
-  const [shown, more] = useFirst(kindsOf(answer), ROWS_SHOWN)
+  const isMissed = pool !== undefined || (charts.value.answer?.series.failed ?? 0) > 0
   if (error !== undefined)
-    return <p class="failures hint">Which requests fail is not known: {sentence(error)}</p>
-  if (answer === undefined || answer.failed + shown.length === 0) return null
+    return isMissed ? (
+      <p class="failures hint">Which requests fail is not known: {sentence(error)}</p>
+    ) : null
+  if (answer === undefined) return null
+  return (
+    <>
+      <Failed answer={answer} />
+      <Slow answer={answer} />
+    </>
+  )
+}
+
+function Slow({ answer }: { answer: FailureList }) {
+  const [shown, more] = useFirst(answer.slow ?? [], ROWS_SHOWN)
+  if (shown.length === 0) return null
+  const hasSites = !openSite.value && sites.value.length > 1
+  return (
+    <section class="failures">
+      <table>
+        <caption>
+          <h2>The slowest answers in the last {RANGE_NAMES[answer.range].replace(/^1 /, '')}</h2>
+        </caption>
+        <thead>
+          <tr>
+            <th>Mean</th>
+            <th>Request</th>
+            <th class="n">Count</th>
+            <th class="n">Longest</th>
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ pool, method, path, count, meanMs, maxMs }, index) => (
+            <tr key={index}>
+              <td>{timeParts(meanMs).join('')}</td>
+              <td>
+                <code>
+                  {method} {path}
+                </code>{' '}
+                {hasSites && <small>{titleOf(pool)}</small>}
+              </td>
+              <td class="n">{count.toLocaleString('en')}</td>
+              <td class="n">{timeParts(maxMs).join('')}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {more}
+    </section>
+  )
+}
+
+function Failed({ answer }: { answer: FailureList }) {
+  const [shown, more] = useFirst(kindsOf(answer), ROWS_SHOWN)
+  if (answer.failed + shown.length === 0) return null
   const hasSites = !openSite.value && sites.value.length > 1
   return (
     <section class="failures">

@@ -4,14 +4,12 @@ import type { ComponentChildren } from 'preact'
 import type { Range } from '../../api/index.ts'
 import { formatDuration } from '../../base/format.ts'
 import { linkTo } from '../drivers/address.ts'
+import { rateBefore } from '../rate-before.ts'
 import { figuresOfPool, hasManySites, openSite } from '../sites.ts'
 import { badClass, charts, past, range, report, sample, traffic, wantedRange } from '../state.ts'
 import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { Chart, type Line, pointed } from './chart.tsx'
 import { Mark } from './mark.tsx'
-
-/** The figures "before the trouble" are the mean of this time. It ends early, because a slow server is found late. */
-const BEFORE_MS = { from: 90_000, to: 30_000 }
 
 const rate = (value: number): [string, string] => [amount(value), '/s']
 const count = (value: number): [string, string] => [amount(value), '']
@@ -152,15 +150,12 @@ function Figure({ title, lines, value, parts, isTrouble, more, children }: Figur
 }
 
 function usualText(): string {
-  const { points = [] } = charts.value.answer?.series ?? {}
-  const { sinceMs = 0 } = report.value?.verdict ?? {}
-  const before = points.filter(
-    ({ atMs }) => atMs > sinceMs - BEFORE_MS.from && atMs < sinceMs - BEFORE_MS.to,
+  const { points = [], stepMs = 0 } = charts.value.answer?.series ?? {}
+  const before = rateBefore({ points, stepMs }, report.value?.summary.sinceMs ?? 0)
+  if (before !== undefined && range.value === '10m') return `${amount(before)}/s before the trouble`
+  return inRange(
+    `mean ${amount(points.reduce((sum, { requests }) => sum + requests, 0) / points.length)}/s`,
   )
-  const mean = (all: typeof points) =>
-    amount(all.reduce((sum, { requests }) => sum + requests, 0) / all.length)
-  if (before.length > 0 && range.value === '10m') return `${mean(before)}/s before the trouble`
-  return inRange(`mean ${mean(points)}/s`)
 }
 
 function failedText(): string {

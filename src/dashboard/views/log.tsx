@@ -74,7 +74,7 @@ export function Evidence({ name }: { name: string }) {
   const load = async () => {
     text.value = 'Asking…'
     text.value = await ask('GET /v1/why', { what: name }).then(
-      ({ verdict, evidence }) => [verdict.sentence, ...evidence.map(evidenceText)].join('\n\n'),
+      ({ answer, evidence }) => [answer.sentence, ...evidence.map(evidenceText)].join('\n\n'),
       (error: Error) => error.message,
     )
   }

@@ -2,7 +2,7 @@ import { useEffect, useRef } from 'preact/hooks'
 import type { HealthReport } from '../../api/index.ts'
 import { linkTo } from '../drivers/address.ts'
 import { switchTheme } from '../drivers/tab.ts'
-import { headline } from '../headline.ts'
+import { summary } from '../summary.ts'
 import { foundIn, hasManySites, nameOf, openSite, sites } from '../sites.ts'
 import {
   contact,
@@ -24,7 +24,7 @@ import { Changes, Jobs, Labels, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
 import { FoundElsewhere, RestartAll, SiteList } from './site-list.tsx'
 import { Timeline } from './timeline.tsx'
-import { Verdict } from './verdict.tsx'
+import { Summary } from './summary.tsx'
 
 export function Page() {
   if (refusal.value !== undefined) return <WithoutKey />
@@ -35,7 +35,7 @@ export function Page() {
     <div class={timeClass}>
       <Top />
       <main>
-        <Verdict />
+        <Summary />
         {shown && <Body report={shown} />}
       </main>
     </div>
@@ -121,9 +121,9 @@ function hostParts(report: HealthReport) {
 
 function WithoutKey() {
   return (
-    <main class="verdict empty">
-      <h1>{headline.value.trouble}</h1>
-      <p>{headline.value.detail}</p>
+    <main class="summary empty">
+      <h1>{summary.value.title}</h1>
+      <p>{summary.value.detail}</p>
       <p>Run this on the balancer, and open the link that it prints:</p>
       <pre>muster dashboard</pre>
     </main>

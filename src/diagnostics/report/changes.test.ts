@@ -19,11 +19,11 @@ const apply = (receipt: string, ...settings: string[]) => ({
   outcome: `applied, receipt ${receipt}`,
   settings,
 })
-const harm = (harm: string, trouble: string) => ({
-  kind: 'harm',
-  harm,
-  trouble,
-  users: 'x',
+const status = (status: string, title: string) => ({
+  kind: 'status',
+  status,
+  title,
+  impact: 'x',
   detail: '',
 })
 
@@ -47,11 +47,11 @@ test('a trouble whose words keep changing is one short row, and its end does not
     'Pools feeds.test, maps.test and slow.test have no server, and host-a and 4 more have an unknown pool.'
   expect(
     rowsOf(
-      [0, harm('reserve', 'feeds.test has no server.')],
-      [5, harm('reserve', long)],
-      [600, harm('users', 'web-1 answers with errors.')],
-      [620, harm('reserve', long)],
-      [720, harm('none', long)],
+      [0, status('degraded', 'feeds.test has no server.')],
+      [5, status('degraded', long)],
+      [600, status('outage', 'web-1 answers with errors.')],
+      [620, status('degraded', long)],
+      [720, status('ok', long)],
     ),
   ).toEqual([
     'Pools feeds.test, maps.test and slow.test have no server…',

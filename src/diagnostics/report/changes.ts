@@ -3,9 +3,9 @@ import { columnsOf, type HistoryRecord, type ReportChange } from '../../api/inde
 import { formatAge } from '../../base/index.ts'
 import type { JournalRecord } from '../../journal/index.ts'
 import type { EndedTraffic } from '../traffic/silence.ts'
-import { ON_HARM } from './on-harm.ts'
+import { NOTIFY } from './notifier.ts'
 
-export const CHANGE_KINDS = ['harm', 'command', 'agent', 'member', 'scale', 'address'] as const
+export const CHANGE_KINDS = ['status', 'command', 'agent', 'member', 'scale', 'address'] as const
 const CHANGES_MIN = 5
 const CHANGES_MAX = 50
 const HOUR_MS = 3_600_000
@@ -64,10 +64,10 @@ export class Changes {
 
   #changeOf(record: JournalRecord): Omit<Change, 'atMs'> | undefined {
     const { what, why, who, how } = columnsOf(record as unknown as HistoryRecord)
-    if (record.kind === 'command' && record.actor === ON_HARM)
+    if (record.kind === 'command' && record.actor === NOTIFY)
       return record.outcome === 'done'
         ? undefined
-        : { what: 'on_harm could not send its message', why: how, who: '', isTrouble: true }
+        : { what: 'notify could not send its message', why: how, who: '', isTrouble: true }
     if (record.kind === 'command' && record.settings !== undefined)
       return { ...settingsText(record), who, isTrouble: false }
     if (record.kind === 'command') {
@@ -82,7 +82,7 @@ export class Changes {
     }
     if (record.kind === 'scale' && record.after !== undefined)
       return { what, why, who: '', isTrouble: false }
-    // Two active balancers, or none, also have a record about harm.
+    // Two active balancers, or none, also have a record of the status.
     if (record.kind === 'address' && record.why.code === 'vip-moved')
       return { what, why, who: '', isTrouble: false }
     if (record.kind === 'agent' && record.event === 'started')
@@ -91,26 +91,26 @@ export class Changes {
       const words = `${record.member} ${record.event === 'join' ? 'joined' : 'left'}`
       return { what: words, why, who: '', isTrouble: false, isJoin: record.event === 'join' }
     }
-    if (record.kind !== 'harm') return undefined
-    if (record.harm === 'unknown')
-      return { what: record.trouble.replace(/\.$/, ''), why: '', who: '', isTrouble: false }
-    return this.#changeOfHarm(record)
+    if (record.kind !== 'status') return undefined
+    if (record.status === 'unknown')
+      return { what: record.title.replace(/\.$/, ''), why: '', who: '', isTrouble: false }
+    return this.#changeOfStatus(record)
   }
 
-  /** Each trouble is listed once until all is well, however often the headline returns to it. */
-  #changeOfHarm({ harm, trouble: words, at }: RecordOf<'harm'>): Omit<Change, 'atMs'> | undefined {
+  /** Each trouble is listed once until all is well, however often the summary returns to it. */
+  #changeOfStatus({ status, title: words, at }: RecordOf<'status'>): Omit<Change, 'atMs'> | undefined {
     const before = this.#trouble
-    if (harm === 'none') {
+    if (status === 'ok') {
       this.#trouble = undefined
       const why = `after ${formatAge(at - (before?.sinceMs ?? at))}`
       return before && { what: 'The trouble is over', why, who: '', isTrouble: false }
     }
     const trouble = (this.#trouble ??= { sinceMs: at, listed: new Set() })
-    const [what, why] = [shortTrouble(words), harm === 'users' ? 'users were affected' : '']
-    const isListed = trouble.listed.has(`${what} users`) || trouble.listed.has(`${what} ${harm}`)
+    const [what, why] = [shortTrouble(words), status === 'outage' ? 'users were affected' : '']
+    const isListed = trouble.listed.has(`${what} outage`) || trouble.listed.has(`${what} ${status}`)
     if (isListed) return undefined
     if (trouble.listed.size >= TROUBLES_MAX) trouble.listed.clear()
-    trouble.listed.add(`${what} ${harm}`)
+    trouble.listed.add(`${what} ${status}`)
     const { last } = trouble
     if (last !== undefined && at - last.atMs < SPREAD_MS && (last.why === '' || why !== ''))
       this.#list = this.#list.filter(
@@ -133,7 +133,7 @@ function namesText(names: readonly string[]): string {
   return `${names.slice(0, NAMED_MAX).join(', ')}${names.length > NAMED_MAX ? ' and more' : ''}`
 }
 
-/** Cuts a long headline after a part of the sentence, or else after a word. `muster history` has all of it. */
+/** Cuts a long summary after a part of the sentence, or else after a word. `muster history` has all of it. */
 function shortTrouble(trouble: string): string {
   const words = trouble.replace(/\.$/, '')
   if (words.length <= TROUBLE_LENGTH_MAX) return words

@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Heartbeat } from '../drivers/heartbeat.ts'
-import { RECENT_MS } from '../findings/cases.ts'
-import type { Gap } from './verdict.ts'
+import { RECENT_MS } from '../alerts/cases.ts'
+import type { Gap } from './summary.ts'
 
 interface GapsDeps {
   readonly clock: Clock
@@ -31,18 +31,18 @@ export class Gaps {
     return ageMs < RECENT_MS ? this.#last : undefined
   }
 
-  /** Finds the gap since the previous agent. Call it just before the first headline. */
+  /** Finds the gap since the previous agent. Call it just before the first summary. */
   async start(): Promise<void> {
     const { journal, heartbeat, clock } = this.#deps
     const before = journal.lastIndex + 1 // later records are this agent's own
-    const [headline] = (await journal.read({ kinds: ['harm'], before, limit: 1 })).records
-    const sinceMs = Math.max(await heartbeat.read(), headline?.at ?? 0)
+    const [summary] = (await journal.read({ kinds: ['status'], before, limit: 1 })).records
+    const sinceMs = Math.max(await heartbeat.read(), summary?.at ?? 0)
     if (sinceMs > 0 && sinceMs < clock.wallMs()) this.#add(sinceMs)
     this.#beatAtMs = clock.nowMs()
     void heartbeat.beat(clock.wallMs())
   }
 
-  /** Call this each second, and before each headline. */
+  /** Call this each second, and before each summary. */
   beat(): void {
     const { clock, heartbeat } = this.#deps
     const pauseMs = clock.nowMs() - (this.#beatAtMs ?? clock.nowMs())

@@ -3,7 +3,7 @@ import { groupBy, JobQueue, sleep, VERSION } from '../../base/index.ts'
 import { isBalancer, mayHaveServers, sharesIn } from '../../cluster/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { ANSWER_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
-import { sortedByName } from './headline.ts'
+import { sortedByName } from '../alerts/groups.ts'
 
 interface Known {
   /** Undefined: the member has never told it. */

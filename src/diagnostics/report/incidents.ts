@@ -1,22 +1,22 @@
 /** Counts what users have met, and keeps each count with its own cause. */
 import { sumOf } from '../../base/index.ts'
-import { RECENT_MS } from '../findings/cases.ts'
-import { DIAGNOSES } from '../findings/diagnoses/table.ts'
+import { RECENT_MS } from '../alerts/cases.ts'
+import { isBlinding } from '../alerts/inhibition.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
-import { type Cause, isSameTrouble } from './causes.ts'
+import { type AlertGroup, overlap } from './firing.ts'
 
-/** The effects of one trouble on users, as numbers. */
+/** The impacts of one trouble on users, as numbers. */
 export interface Tally {
   readonly failed: number
   /** The time from the first failed request to the last one. */
   readonly failedSeconds: number
   /** The HTTP status of nearly all failed requests. 0 if there is none. */
-  readonly status: number
+  readonly httpStatus: number
   readonly waitedSeconds: number
   readonly downSeconds: number
   /** The requests that a backup server has got. */
   readonly backupCount: number
-  /** Also true for effects that cannot be counted, such as an expired certificate. */
+  /** Also true for impacts that cannot be counted, such as an expired certificate. */
   readonly didUsersNotice: boolean
 }
 
@@ -38,7 +38,7 @@ export interface Incident {
   backup?: string
   /** A balancer whose requests may be missing in the sum of all balancers. */
   unseen?: string | undefined
-  cause?: Cause
+  cause?: AlertGroup
   /** The last time at which the words of `cause` were true. */
   causeMs: number
 }
@@ -64,9 +64,9 @@ export class Incidents {
   }
 
   /** The same for a trouble that proves by itself that users are hurt. */
-  ofCause(cause: Cause, atMs: number, sinceMs = atMs): Incident {
+  ofCause(cause: AlertGroup, atMs: number, sinceMs = atMs): Incident {
     const last = this.#list.findLast(
-      incident => incident.pool === undefined && isSameTrouble(incident.cause, cause),
+      incident => incident.pool === undefined && overlap(incident.cause, cause),
     )
     return Object.assign(this.#touch(last, undefined, atMs, sinceMs), { cause, causeMs: atMs })
   }
@@ -76,8 +76,8 @@ export class Incidents {
   }
 
   /** Lists the incidents of one trouble: in all its pools, and each time that it has hurt users. */
-  ofTrouble(cause: Cause | undefined, incident?: Incident): Incident[] {
-    return this.#list.filter(other => other === incident || isSameTrouble(other.cause, cause))
+  ofTrouble(cause: AlertGroup | undefined, incident?: Incident): Incident[] {
+    return this.#list.filter(other => other === incident || overlap(other.cause, cause))
   }
 
   /** @param holds tells whether a trouble goes on */
@@ -101,29 +101,32 @@ export class Incidents {
 }
 
 /** Gives an incident the best cause that is known. @param candidates the likeliest is first */
-export function explain(incident: Incident, candidates: readonly Cause[], atMs: number): void {
+export function explain(incident: Incident, candidates: readonly AlertGroup[], atMs: number): void {
   const { cause: known } = incident
-  const same = candidates.find(cause => cause.code === known?.code && isSameTrouble(cause, known))
+  const same = candidates.find(cause => cause.code === known?.code && overlap(cause, known))
   if (same !== undefined) incident.causeMs = atMs
   const [best] = candidates
   const better = best !== undefined && isBetter(best, incident, atMs) ? best : same
   if (better === undefined) return
-  // Servers recover one by one. Afterwards, the headline names all of them.
+  // Servers recover one by one. Afterwards, the summary names all of them.
   const hasShrunk = better === same && better.keys.length < (known?.keys.length ?? 0)
   incident.cause = hasShrunk && known ? { ...better, past: known.past, keys: known.keys } : better
   incident.causeMs = atMs
 }
 
-function isBetter(best: Cause, { cause: known, causeMs, lastMs }: Incident, atMs: number): boolean {
+function isBetter(
+  best: AlertGroup,
+  { cause: known, causeMs, lastMs }: Incident,
+  atMs: number,
+): boolean {
   if (known === undefined || known.code === 'requests-fail') return true
   const isHurtNow = atMs - lastMs < 1_500
   if (isHurtNow && lastMs - causeMs > LATE_MS) return true
-  if (best.code === 'pool-empty' || DIAGNOSES[best.code].isBlinding) return isHurtNow
-  if (known.code === 'pool-empty' || DIAGNOSES[best.code].isVague) return false
+  if (best.code === 'pool-empty' || isBlinding(best)) return isHurtNow
+  if (known.code === 'pool-empty' || best.isSymptom) return false
   // A server that crashes also has errors for some seconds.
-  if (best.code === 'errors')
-    return DIAGNOSES[known.code].isVague || (isHurtNow && !isSameTrouble(best, known))
-  return DIAGNOSES[known.code].isVague === true || isSameTrouble(best, known)
+  if (best.code === 'errors') return known.isSymptom || (isHurtNow && !overlap(best, known))
+  return known.isSymptom || overlap(best, known)
 }
 
 export function tallyOf(incidents: readonly Incident[]): Tally {
@@ -142,7 +145,7 @@ export function tallyOf(incidents: readonly Incident[]): Tally {
   return {
     failed,
     failedSeconds: failed === 0 ? 0 : Math.round((Math.max(...times) - Math.min(...times)) / 1_000),
-    status:
+    httpStatus:
       [...statuses].find(status => failed > 0 && countOf(status) >= STATUS_SHARE_MIN * failed) ?? 0,
     waitedSeconds: Math.max(0, ...waits),
     downSeconds: sumOf(incidents, 'downSeconds'),

@@ -1,4 +1,4 @@
-/** Makes the parts of the report from the facts and findings of `muster doctor`. */
+/** Makes the parts of the report from the facts and alerts of `muster doctor`. */
 import type {
   ReportAddress,
   ReportBalancer,
@@ -9,7 +9,7 @@ import type {
   ReportRoute,
   ReportServer,
 } from '../../api/index.ts'
-import { formatCount, groupBy, parseHostPort } from '../../base/index.ts'
+import { formatCount, groupBy, isAtLeast, parseHostPort } from '../../base/index.ts'
 import { isBalancer } from '../../cluster/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
 import {
@@ -18,21 +18,18 @@ import {
   addressUseText,
   type CertificateMessage,
   ifKnown,
-  isAddressProblem,
   joinNames,
   say,
-  type Warning,
 } from '../../messages/index.ts'
 import { NO_SITE_POOL } from '../../pool/index.ts'
-import { type Case, isOff, makeCases, poolsOf, titleOf } from '../findings/cases.ts'
-import { DIAGNOSES } from '../findings/diagnoses/table.ts'
-import type { DrainFacts, Facts } from '../findings/facts.ts'
-import { type Finding, isStarting, sentenceOf } from '../findings/finding.ts'
-import { caseFindings } from '../findings/findings.ts'
-import { replicasOfInstance, sharedBy } from '../findings/replicas.ts'
+import { type Case, isOff, makeCases, poolsOf, titleOf } from '../alerts/cases.ts'
+import type { DrainFacts, Facts, RaisedAlert } from '../alerts/facts.ts'
+import { type Alert, isStarting, sentenceOf } from '../alerts/alert.ts'
+import { caseAlerts } from '../alerts/alerts.ts'
+import { noteOf, sortedByName } from '../alerts/groups.ts'
+import { replicasOfInstance, sharedBy } from '../alerts/replicas.ts'
 import type { BackupServer } from '../../metrics/index.ts'
-import { noteOf, sortedByName } from './headline.ts'
-import type { NamedHarm } from './verdict.ts'
+import type { NamedImpact } from './summary.ts'
 
 const OFF_NAMED_MAX = 2
 const REFUSALS_MAX = 100
@@ -101,10 +98,8 @@ export function refusalsFor(facts: Facts): ReportRefusal[] | undefined {
   )
   const refusals = worstFirst.slice(0, REFUSALS_MAX).flatMap(site => {
     const { container, routes, reason } = site
-    const [finding] = caseFindings({ facts, name: container.name, site })
-    return finding && reason
-      ? { container, routes, code: reason.code, sentence: sentenceOf(finding) }
-      : []
+    const [alert] = caseAlerts({ facts, name: container.name, site })
+    return alert && reason ? { container, routes, code: reason.code, sentence: sentenceOf(alert) } : []
   })
   return refusals.length === 0 ? undefined : refusals
 }
@@ -120,8 +115,7 @@ function isMissing(about: Case): boolean {
   // Replicas come and go by plan, and a host may have none.
   const isReplica =
     service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
-  if (isReplica)
-    return caseFindings(about).some(finding => finding.severity === 'wrong' || isStarting(finding))
+  if (isReplica) return caseAlerts(about).some(alert => alert.level === 'error' || isStarting(alert))
   return (member?.status !== 'left' || about.drain !== undefined) && service?.state !== 'ready'
 }
 
@@ -135,16 +129,16 @@ function idOf(pool: string, { name, server, service, member, site }: Case): stri
 function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServer {
   const { name, server, member, site } = about
   // HAProxy's trouble is shown at the balancer, not at each server.
-  const findings = caseFindings(about).filter(({ code }) => code !== 'haproxy-down')
-  const wrong = findings.find(({ severity }) => severity === 'wrong')
-  const notable = wrong ?? findings.find(({ severity }) => severity === 'wished')
-  const noted = wrong ?? findings.find(({ code }) => code === 'container-out')
+  const alerts = caseAlerts(about).filter(({ code }) => code !== 'haproxy-down')
+  const error = alerts.find(({ level }) => level === 'error')
+  const notable = error ?? alerts.find(alert => isAtLeast('intended', alert))
+  const noted = error ?? alerts.find(({ code }) => code === 'container-out')
   const state = stateOf(about)
   const sessions = server?.traffic?.sessions ?? 0
   const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
   const off = state === 'drained' && isOff(about) ? ', off' : ''
   const stateNote =
-    state === 'ready' ? '' : findings.some(isStarting) ? 'starting' : `${state}${off || left}`
+    state === 'ready' ? '' : alerts.some(isStarting) ? 'starting' : `${state}${off || left}`
   return {
     id: idOf(pool, about),
     name: server?.name ?? name,
@@ -152,14 +146,14 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
     container: site?.container,
     address: server?.address,
     state,
-    needsLook: wrong !== undefined,
+    needsLook: error !== undefined,
     note: noted === undefined ? stateNote : noteOf(noted),
     sentence: notable && (notable.code === 'partition' ? unheardText(about) : sentenceOf(notable)),
-    errorLine: wrong && about.service?.errorLine,
-    isSlow: findings.some(({ code }) => code === 'slow') || undefined,
+    errorLine: error && about.service?.errorLine,
+    isSlow: alerts.some(({ code }) => code === 'slow') || undefined,
     weight: state === 'ready' ? server?.weight : undefined,
     isBackup: server?.isBackup || undefined,
-    isCutOff: wrong?.code === 'partition' || undefined,
+    isCutOff: error?.code === 'partition' || undefined,
     unreachable: whyUnreachable(about, canAskOthers),
   }
 }
@@ -190,11 +184,11 @@ function whyUnreachable(
   return canAskOthers || member.name === facts.node ? undefined : NO_RING_KEY
 }
 
-/** Returns the `id` of the server that a finding is about. */
-export function serverOf({ about, worstServer }: Finding): string | undefined {
-  const subject = worstServer?.about ?? about
-  const [pool] = poolsOf(subject)
-  return pool === undefined ? undefined : idOf(pool, subject)
+/** Returns the `id` of the server that an alert is about. */
+export function serverOf({ about, root }: Alert): string | undefined {
+  const subject = root?.about ?? about
+  const [pool] = subject === undefined ? [] : poolsOf(subject)
+  return subject === undefined || pool === undefined ? undefined : idOf(pool, subject)
 }
 
 /** Returns a sentence that names the servers that take the requests of a server that is out. */
@@ -237,17 +231,17 @@ export function summaryWithoutTrouble(pools: readonly ReportPool[], facts: Facts
 /** Lists this node, then the other balancers that have not left, each with its own problem. */
 export function balancersFor(
   { node, members }: Facts,
-  all: readonly NamedHarm[],
-  findings: readonly Finding[],
+  all: readonly NamedImpact[],
+  alerts: readonly Alert[],
 ): ReportBalancer[] {
-  const [ownProblem] = findings.flatMap(({ code }) => DIAGNOSES[code].balancerNote ?? [])
+  const [ownProblem] = alerts.flatMap(({ type }) => type.balancerNote ?? [])
   const others = members.filter(
     member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
   )
   return [{ name: node, status: 'alive' }, ...sortedByName(others)].map(({ name, status }) => {
     if (status === 'failed') return { name, problem: 'is not heard' }
     const isDown = all.some(
-      ({ balancer, effect }) => balancer === name && (effect === 'down' || effect === 'backup-down'),
+      ({ balancer, impact }) => balancer === name && (impact === 'down' || impact === 'backup-down'),
     )
     if (isDown) return { name, problem: 'HAProxy is down', isDown }
     return { name, problem: name === node ? ownProblem : undefined }
@@ -257,18 +251,20 @@ export function balancersFor(
 /** Lists the shared addresses with their balancers. @param moves the number of moves of each address */
 export function sharedAddressesFor(
   { addresses }: Facts,
-  findings: readonly Finding[],
+  alerts: readonly Alert[],
   moves: ReadonlyMap<string, number>,
 ): ReportAddress[] {
   return addresses.map((address, index) => {
     const { ip, active } = address
     // A problem of all addresses is shown only at the first one.
-    const isMinorProblem = ({ code, severity, about: { warning } }: Finding) =>
-      code === 'vip-no-backup'
-        ? index === 0
-        : severity !== 'wrong' &&
-          isAddressProblem(warning) &&
-          ('ip' in warning ? warning.ip === ip : index === 0)
+    const isMinorProblem = ({ code, level, fields }: Alert) => {
+      const { ip: ownIp } = fields as { readonly ip?: string }
+      return (
+        code.startsWith('vip-') &&
+        level !== 'error' &&
+        (ownIp === undefined ? index === 0 : ownIp === ip)
+      )
+    }
     const balancers = address.balancers.map(balancer => {
       const { name, role, health, isSilent } = balancer
       const isWell = ['ready', 'drained', 'leaving'].includes(health) && role !== 'fault' && !isSilent
@@ -279,19 +275,17 @@ export function sharedAddressesFor(
         needsLook: !isWell,
       }
     })
-    const notes = findings.filter(isMinorProblem).map(sentenceOf)
+    const notes = alerts.filter(isMinorProblem).map(sentenceOf)
     return { ip, active, moves: moves.get(ip) ?? 0, balancers, notes }
   })
 }
 
-/** While its engine does not answer, the provider of containers still lists the last ones. Only a warning tells that. */
+/** While its engine does not answer, the provider of containers still lists the last ones. Only an alert tells that. */
 export function providersFor(
   providers: readonly ReportProvider[],
-  warnings: readonly Warning[],
+  raised: readonly RaisedAlert[],
 ): ReportProvider[] {
-  const [note] = warnings.flatMap(warning =>
-    warning.code === 'containers-unseen' ? warning.problem : [],
-  )
+  const [note] = raised.flatMap(alert => (alert.code === 'containers-unseen' ? alert.problem : []))
   return providers.map(provider =>
     provider.name === 'docker' && note !== undefined
       ? { ...provider, state: 'unknown', note }
@@ -361,9 +355,9 @@ export function jobsFor(facts: Facts): ReportJob[] {
     }))
   const starts = makeCases(facts)
     .filter(about => about.service !== undefined)
-    .flatMap(about => caseFindings(about).slice(0, 1))
+    .flatMap(about => caseAlerts(about).slice(0, 1))
     .filter(isStarting)
-    .flatMap(({ about }) => about.service ?? [])
+    .flatMap(({ about }) => about?.service ?? [])
     .map(({ name, node }) => ({
       title: `Starting ${name} on ${node}`,
       note: 'it gets requests when it is ready',

@@ -1,13 +1,18 @@
+import { join } from 'node:path'
 import type {
+  AlertReport,
+  BalancerView,
+  HealthReport,
   ReportEvent,
   ReportJob,
   ReportMoment,
-  HealthReport,
+  SharedAlert,
+  Summary,
   TrafficHistory,
   TrafficSample,
-  Verdict,
 } from '../../api/index.ts'
 import {
+  isAtLeast,
   JobQueue,
   Listeners,
   messageOf,
@@ -15,48 +20,48 @@ import {
   readProcess,
   type Scope,
   sleep,
+  StateFile,
   sumOf,
 } from '../../base/index.ts'
-import { isBalancer } from '../../cluster/index.ts'
+import { isBalancer, type Peers } from '../../cluster/index.ts'
 import type { Journal, JournalRecord } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
+import { titleText, toShared } from '../alerts/groups.ts'
+import type { RequestAlert } from '../alerts/request-alert.ts'
 import { Heartbeat } from '../drivers/heartbeat.ts'
 import { watchLink } from '../drivers/link.ts'
-import { lostMembers } from '../findings/cases.ts'
-import { byEffect } from '../findings/effects.ts'
-import { reachesNoServer } from '../findings/rules.ts'
-import { DIAGNOSES } from '../findings/diagnoses/table.ts'
-import type { Facts } from '../findings/facts.ts'
-import { causeOf, type Finding, nextStepOf, isStarting } from '../findings/finding.ts'
-import { findingsOf, sleepingPools } from '../findings/findings.ts'
-import type { Warning } from '../../messages/index.ts'
+import { lostMembers } from '../alerts/cases.ts'
+import { byImpact } from '../alerts/impacts.ts'
+import { reachesNoServer } from '../alerts/rules.ts'
+import type { Facts, ReportedAlert } from '../alerts/facts.ts'
+import { type Alert, codeOf, isStarting, nextStepOf } from '../alerts/alert.ts'
+import { alertsOf, sleepingPools } from '../alerts/alerts.ts'
 import { rateOf, type Sample } from '../../metrics/index.ts'
 import { collectFacts } from '../why/collect.ts'
+import { SHARED_ALERTS_MAX } from '../why/own-facts.ts'
 import { scaleReport } from '../why/scale.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
 import { ContainerChanges } from './container-changes.ts'
-import { type BalancerHarm, harmOf, HarmTracker, NO_HARM, rankOf } from './harm.ts'
+import { type BalancerImpact, ImpactTracker, NO_IMPACT } from './impact.ts'
 import { Gaps } from './gaps.ts'
-import { besideHeadline, mergeByHeadline, type MergedFinding, wordsOf } from './headline.ts'
-import { OnHarm } from './on-harm.ts'
-import { type HarmMessage, OtherBalancers } from './other-balancers.ts'
+import { NOTIFIED, Notifier } from './notifier.ts'
+import { OtherBalancers, toAnswer, type View } from './other-balancers.ts'
 import { Past } from './past.ts'
-import * as parts from './parts.ts'
 import type { SiteTraffic } from './site-traffic.ts'
-import { verdictOf } from './verdict.ts'
+import { summaryOf } from './summary.ts'
+import * as parts from './parts.ts'
 
 export interface ReporterDeps {
   readonly sources: Sources
   readonly balancing: BalancerSource
   readonly traffic: SiteTraffic
+  readonly peers: Peers
   readonly supervisor: Supervisor
   readonly journal: Journal
   /** The configuration in force. */
   readonly config: () => AgentConfig
-  /** False without a ring key. */
-  readonly canAskOthers: boolean
   readonly deploys: () => readonly ReportJob[]
   readonly lastApply: () => HealthReport['lastApply']
 }
@@ -69,7 +74,7 @@ const HUGE_PASS_PAUSE_MS = 200
 const SERVERS_PER_SECOND = 40
 /** A pass over 5,000 servers reads 4 MB, and delays changes. So from 1,000 servers, the time grows again. */
 const SERVERS_PER_SECOND_MAX = 200
-/** The time between two passes while there is no harm, no job and no change. */
+/** The time between two passes while there is no error, no job and no change. */
 const QUIET_PASS_SECONDS = 10
 /** An agent with a trouble is asked again after this time. `watched`: a page is open. */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
@@ -77,22 +82,25 @@ const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 const WATCHED_MS = 3_000
 /** The rate of another balancer counts for this long. */
 const RATE_VALID_MS = 5_000
-const PROBLEMS_MAX = 20
+const ALERTS_MAX = 20
 
-/** Keeps the report of the whole site up to date: observe the facts, judge the harm, tell everybody. */
+/** Keeps the report of the whole site up to date: observe the facts, find the alerts and their impact, tell everybody. */
 export class Reporter {
   readonly past: Past
   readonly #deps: ReporterDeps
-  readonly #tracker = new HarmTracker()
+  readonly #tracker = new ImpactTracker()
   readonly #changes = new Changes()
   readonly #containers = new ContainerChanges()
   readonly #others: OtherBalancers
-  readonly #onHarm: OnHarm
+  readonly #notifier: Notifier
   readonly #gaps: Gaps
   readonly #isLinkDown: () => boolean
-  #cutOff: readonly Warning[] = []
+  #cutOff: readonly RequestAlert[] = []
+  #alerts: readonly Alert[] = []
+  /** The errors of this balancer, as the others get them. */
+  #shared: readonly SharedAlert[] = []
   readonly #listeners: Listeners<ReportEvent>
-  #own: BalancerHarm = NO_HARM
+  #own: BalancerImpact = NO_IMPACT
   #moment: ReportMoment | undefined
   #momentJson = ''
   /** The requests a second of this balancer. Undefined in the first second. */
@@ -117,13 +125,14 @@ export class Reporter {
     const { journal, config } = deps
     this.#deps = deps
     this.past = new Past(journal)
-    this.#others = new OtherBalancers(deps.sources, () => this.wake())
-    this.#onHarm = new OnHarm({
+    this.#others = new OtherBalancers({ serf, clock, peers: deps.peers }, () => this.wake())
+    this.#notifier = new Notifier({
       clock,
       log,
       journal,
       node: serf.local().name,
-      command: () => config().on_harm,
+      file: new StateFile(join(config().state_dir, 'notified.json'), NOTIFIED),
+      command: () => config().notify,
     })
     this.#gaps = new Gaps({
       clock,
@@ -144,7 +153,7 @@ export class Reporter {
     const wake = () => this.wake()
     for (const record of (await journal.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
       this.#changes.add(record)
-    if (this.#deps.config().on_harm !== undefined) await this.#onHarm.load()
+    await this.#notifier.load()
     // Each change of a member, a service or a server has a record.
     scope.defer(journal.listeners.add(wake))
     scope.defer(journal.listeners.add(record => this.#changes.add(record)))
@@ -155,7 +164,6 @@ export class Reporter {
         if (owner === 'balancer' && state === 'backoff') this.#tracker.haproxyEnded(this.#wallMs())
       }),
     )
-    scope.defer(this.#others.answer(() => this.#ownMessage()))
     await this.#gaps.start()
     await this.#pass()
     scope.defer(balancing.metrics.onSample(sample => this.#tick(sample)))
@@ -170,7 +178,7 @@ export class Reporter {
   end(why: 'handover' | 'stop'): void {
     if (this.#bye !== undefined) return
     this.#bye = { event: 'bye', data: { why } }
-    this.#onHarm.stop()
+    this.#notifier.stop()
     this.#listeners.notify(this.#bye)
   }
 
@@ -188,10 +196,10 @@ export class Reporter {
     return this.#now().report
   }
 
-  /** Looks again, so that the answer is as new as the findings of `muster status`. */
-  async verdict(): Promise<Verdict> {
+  /** Looks again, so that the answer is as new as the alerts of `muster status`. */
+  async summary(): Promise<Summary> {
     await this.#passQueue.run(() => this.#pass())
-    return this.#now().report.verdict
+    return this.#now().report.summary
   }
 
   traffic(): TrafficHistory {
@@ -218,15 +226,36 @@ export class Reporter {
     }
   }
 
-  /** Returns what the traffic and the other balancers show. These warnings become findings. */
-  warnings(): Warning[] {
-    const worse = this.#others
-      .messages()
-      .filter(other => rankOf(harmOf(other)) > rankOf(harmOf(this.#own)))
-    const ofOthers = worse.map(
-      ({ balancer, trouble }) => ({ code: 'other-balancer', balancer, trouble }) as const,
-    )
-    return [...this.#tracker.traffic.warnings(), ...this.#cutOff, ...ofOthers]
+  /** Returns the alerts that the requests show. */
+  raised(): RequestAlert[] {
+    return [...this.#tracker.traffic.alerts(), ...this.#cutOff]
+  }
+
+  /** Returns the errors of the other balancers. */
+  reported(): ReportedAlert[] {
+    return this.#others
+      .views()
+      .flatMap(({ balancer: node, alerts }) => alerts.map(alert => ({ ...alert, node })))
+  }
+
+  /** Returns the alerts of the last pass that `muster status` shows. */
+  alerts(): Pick<AlertReport, 'code' | 'level'>[] {
+    const shown = this.#alerts.filter(alert => alert.level !== 'error' && isAtLeast('notice', alert))
+    return [...this.#tracker.firing.alerts, ...shown].map(alert => ({
+      code: codeOf(alert),
+      level: alert.level,
+    }))
+  }
+
+  /** Returns the wall clock time since which an error has fired. */
+  sinceOf(id: string): number | undefined {
+    return this.#tracker.firing.sinceOf(id)
+  }
+
+  /** Answers `GET /v1/view`. @param changed a balancer that has news */
+  view(changed: string | undefined): BalancerView {
+    if (changed !== undefined) void this.#others.follow(changed)
+    return toAnswer(this.#ownView(), this.#wallMs())
   }
 
   wake(): void {
@@ -252,8 +281,8 @@ export class Reporter {
     if (this.#bye !== undefined) return
     const second = ++this.#seconds
     this.#gaps.beat()
-    const otherRate = sumOf(this.#others.messages(RATE_VALID_MS), 'rate')
-    const mayChangeHeadline = this.#tracker.addSecond(
+    const otherRate = sumOf(this.#others.views(RATE_VALID_MS), 'rate')
+    const mayChangeSummary = this.#tracker.addSecond(
       this.#wallMs(),
       sample ?? this.#silenceOfHaproxy(),
       otherRate,
@@ -264,22 +293,34 @@ export class Reporter {
     const { jobs, scale = [] } = this.#now().report
     // The reason for a number of replicas has the rate of requests.
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
-    const isQuiet = this.#own.effect === 'none' && jobs.length === 0 && !showsRate
+    const isQuiet = this.#own.impact === 'none' && jobs.length === 0 && !showsRate
     const isPassDue = isQuiet
       ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsForAllServers()) === 0
       : areServersDue
-    if (this.#haveAddressesChanged() || mayChangeHeadline || isPassDue || ended) this.wake()
+    if (this.#haveAddressesChanged() || mayChangeSummary || isPassDue || ended) this.wake()
     if (sample !== undefined && this.#tracker.addBackups(this.#wallMs(), sample.backups)) this.wake()
     this.#rate = sample === undefined ? 0 : rateOf(sample)
     this.#deps.traffic.add(sample, this.report().pools)
     if (this.#watchers > 0) void this.#sendTraffic(areServersDue)
     this.#askOthers()
-    void this.#others.tell(
-      this.#ownMessage(),
+    void this.#others.exchange(
+      this.#ownView(),
       this.#isWatched() || this.#tracker.traffic.silence.isBeginning,
     )
-    const hasFailedLast = [this.#own, ...this.#others.messages()].some(harm => harm.hasFailedLast)
-    this.#onHarm.update(this.#now().report.verdict, hasFailedLast)
+    this.#notify()
+  }
+
+  #notify(): void {
+    const own = this.#ownView()
+    const others = this.#others.views()
+    const all = [own, ...others]
+    void this.#notifier.update({
+      summary: this.#now().report.summary,
+      alerts: all.flatMap(({ alerts }) => alerts),
+      hasFailedLast: all.some(({ hasFailedLast }) => hasFailedLast),
+      position: others.filter(({ notifies, balancer }) => notifies && balancer < own.balancer).length,
+      notified: others.flatMap(({ notified }) => notified ?? []),
+    })
   }
 
   /** The first active balancer that this agent sees is no move. */
@@ -297,7 +338,7 @@ export class Reporter {
   #logFailure(failure: unknown): void {
     this.#deps.sources.log.error(
       { reason: messageOf(failure) },
-      'cannot judge the harm; requests are not affected',
+      'cannot find the alerts and their impact; requests are not affected',
     )
   }
 
@@ -311,25 +352,24 @@ export class Reporter {
 
   #sample(withServers = true): TrafficSample | undefined {
     if (this.#rate === undefined) return undefined
-    const rates = this.#others.messages(RATE_VALID_MS).map(({ balancer, rate }) => [balancer, rate])
+    const rates = this.#others.views(RATE_VALID_MS).map(({ balancer, rate }) => [balancer, rate])
     return this.#deps.traffic.now(withServers, Object.fromEntries(rates))
   }
 
-  /** Asks the agents of servers for the cause of a trouble. Does not wait for their answers. */
+  /** Asks the agents of servers for their facts. Does not wait for their answers. */
   #askOthers(): void {
     const ageMsMax = this.#isWatched() ? ANSWER_AGE_MS.watched : ANSWER_AGE_MS.unwatched
     void this.#deps.sources.others
-      .askChanged(this.#downMembers, ageMsMax)
-      .then(hasAsked => hasAsked && this.wake())
+      .askDue(this.#downMembers, ageMsMax)
+      .then(hasNews => hasNews && this.wake())
   }
 
   async #pass(): Promise<void> {
     const { balancing } = this.#deps
     const facts = await this.#collectFacts()
-    const findings = findingsOf(facts)
-    const merged = mergeByHeadline(findings)
-    // Count failures now. Otherwise the headline could say "not affected" until the next reading.
-    const mayHaveFailures = merged.length > 0 && this.#tracker.isReadable
+    const alerts = alertsOf(facts)
+    // Count failures now. Otherwise the summary could say "not affected" until the next reading.
+    const mayHaveFailures = alerts.some(({ level }) => level === 'error') && this.#tracker.isReadable
     const newFailures = mayHaveFailures
       ? await balancing.metrics.countNewFailures().catch(ignoreHaproxyError)
       : 0
@@ -339,7 +379,7 @@ export class Reporter {
     this.#own = this.#tracker.judge({
       atMs,
       facts,
-      findings,
+      alerts,
       newFailures: newFailures ?? 0,
       sleepingPools: sleepingPools(facts),
       waitingPools: [...balancing.balancer.countWaiting()]
@@ -347,15 +387,18 @@ export class Reporter {
         .map(([pool]) => pool),
       unheard: this.#unheardBalancers(facts),
     })
-    const down = findings.filter(({ about }) => about.server?.state === 'down')
-    this.#downMembers = new Set(down.flatMap(({ about }) => about.member?.name ?? []))
+    const down = alerts.filter(({ about }) => about?.server?.state === 'down')
+    this.#downMembers = new Set(down.flatMap(({ about }) => about?.member?.name ?? []))
     const alive = facts.members.filter(({ status }) => status === 'alive').map(({ name }) => name)
     for (const change of this.#containers.since(facts.containers ?? [], alive, Math.floor(facts.nowMs)))
       this.#changes.addChange(change)
-    const report = this.#reportOf(facts, findings, merged)
-    const [{ effect } = this.#own] = [this.#own, ...this.#others.messages()].toSorted(byEffect)
-    const isVague = merged.every(({ code }) => DIAGNOSES[code].isVague)
-    this.past.record(report.verdict, effect, isVague, atMs)
+    const { own } = this.#tracker.firing
+    this.#alerts = alerts
+    this.#shared = own.slice(0, SHARED_ALERTS_MAX).map(alert => toShared(alert, alert.isInhibited))
+    const report = this.#reportOf(facts, alerts)
+    const [{ impact } = this.#own] = [this.#own, ...this.#others.views()].toSorted(byImpact)
+    const isSymptom = own.every(({ type }) => type.isSymptom)
+    this.past.record(report.summary, impact, isSymptom, atMs)
     const json = JSON.stringify(report)
     if (json === this.#momentJson) return
     this.#momentJson = json
@@ -376,11 +419,10 @@ export class Reporter {
     const isLinkDown = this.#isLinkDown()
     const isCutOff = isLinkDown || (hearsNoBalancer && reachesNoServer(facts))
     this.#cutOff = isCutOff ? [{ code: 'cut-off', isLinkDown }] : []
-    const warnings = [
-      ...facts.cluster.warnings.filter(({ code }) => code !== 'cut-off'),
-      ...this.#cutOff,
-    ]
-    return { ...facts, cluster: { ...facts.cluster, warnings } }
+    return {
+      ...facts,
+      raised: [...facts.raised.filter(({ code }) => code !== 'cut-off'), ...this.#cutOff],
+    }
   }
 
   #unheardBalancers(facts: Facts): string[] {
@@ -396,32 +438,33 @@ export class Reporter {
     return state === undefined || /[TtZX]/.test(state) ? 'halted' : 'silent'
   }
 
-  #reportOf(
-    facts: Facts,
-    findings: readonly Finding[],
-    merged: readonly MergedFinding[],
-  ): HealthReport {
-    const { sources, balancing, config, canAskOthers, deploys } = this.#deps
+  #reportOf(facts: Facts, alerts: readonly Alert[]): HealthReport {
+    const { sources, balancing, config, peers, deploys } = this.#deps
+    const { firing } = this.#tracker
     const { node, cluster, nowMs } = facts
-    const pools = parts.poolsFor(facts, balancing.status(), balancing.metrics.backups(), canAskOthers)
-    const all = [this.#ownMessage(), ...this.#others.messages()]
-    const verdict = verdictOf(all)
-    const { isDown } = this.#tracker
-    // The headline can also be that of another balancer.
-    const isOwn = verdict.trouble === `${this.#own.trouble}.`
-    const named = isOwn ? this.#tracker.named : undefined
-    const fallback = isOwn ? 'requests-fail' : 'other-balancer'
-    const finding = named ?? findings.find(({ code }) => code === fallback)
-    const server = finding && parts.serverOf(finding)
-    const remaining = finding?.code === 'pool-empty' ? '' : parts.remainingServers(pools, server)
-    const summary = verdict.harm === 'none' ? parts.summaryWithoutTrouble(pools, facts) : remaining
-    const problems = mergeByHeadline(
-      besideHeadline(findings, named?.all ?? (finding ? [finding] : []), isDown),
+    const pools = parts.poolsFor(
+      facts,
+      balancing.status(),
+      balancing.metrics.backups(),
+      peers.canAsk('GET /v1/facts'),
     )
+    const all = [this.#ownView(), ...this.#others.views()]
+    const summary = summaryOf(all)
+    // The summary can also be that of another balancer.
+    const isOwn = summary.title === `${this.#own.title}.`
+    const named = isOwn ? this.#tracker.named : undefined
+    const isNamed = (alert: Alert) =>
+      named?.alerts.some(({ id }) => id === alert.id) ??
+      (isOwn ? alert.code === 'requests-fail' : `${titleText([alert], 'present')}.` === summary.title)
+    const alert = named?.alerts[0] ?? firing.alerts.find(isNamed)
+    const server = alert && parts.serverOf(alert)
+    const remaining = alert?.code === 'pool-empty' ? '' : parts.remainingServers(pools, server)
+    const servers = summary.status === 'ok' ? parts.summaryWithoutTrouble(pools, facts) : remaining
+    const others = firing.groupsOf(firing.alerts.filter(other => !isNamed(other)))
     const emptyPools = new Set(
-      findings
-        .filter(({ code, severity }) => code === 'pool-empty' && severity === 'wrong')
-        .map(({ about }) => about.pool?.name),
+      alerts
+        .filter(({ code, level }) => code === 'pool-empty' && level === 'error')
+        .map(({ subject }) => subject),
     )
     const sinks = sources.sinks()
     return {
@@ -429,23 +472,23 @@ export class Reporter {
       colour: config().dashboard.colour,
       node,
       hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
-      verdict: { ...verdict, detail: `${verdict.detail} ${summary}`.trim(), server },
-      next: finding === undefined || isStarting(finding) ? undefined : nextStepOf(finding),
-      problems: problems.slice(0, PROBLEMS_MAX).map(problem => ({
-        trouble: `${wordsOf(problem, 'present')}.`,
-        sentence: `${wordsOf(problem, 'present')}. ${causeOf(problem)}`,
-        server: parts.serverOf(problem),
-        isRefusal: problem.all.every(({ about }) => parts.isRefused(about.site)) || undefined,
+      summary: { ...summary, detail: `${summary.detail} ${servers}`.trim(), server },
+      next: alert === undefined || isStarting(alert) ? undefined : nextStepOf(alert),
+      alerts: others.slice(0, ALERTS_MAX).map(({ alerts, present, detail }) => ({
+        title: `${present}.`,
+        sentence: `${present}. ${detail}`,
+        server: parts.serverOf(alerts[0]),
+        isRefusal: alerts.every(({ about }) => parts.isRefused(about?.site)) || undefined,
       })),
       addresses: parts.addressesFor(balancing.settings()),
-      balancers: parts.balancersFor(facts, all, merged),
+      balancers: parts.balancersFor(facts, all, firing.own),
       ...(facts.addresses.length > 0 && {
-        sharedAddresses: parts.sharedAddressesFor(facts, findings, this.#moves),
+        sharedAddresses: parts.sharedAddressesFor(facts, alerts, this.#moves),
       }),
       pools: pools.map(pool => ({ ...pool, needsServer: emptyPools.has(pool.name) || undefined })),
       scale: facts.scaled.map(scaleReport),
       ...(sinks.length > 0 && { sinks }),
-      providers: parts.providersFor(balancing.providers(), sources.warnings()),
+      providers: parts.providersFor(balancing.providers(), facts.raised),
       routes: parts.routesFor(balancing.settings(), sources.certificates()),
       refusals: parts.refusalsFor(facts),
       jobs: [...deploys(), ...parts.jobsFor(facts)],
@@ -463,7 +506,7 @@ export class Reporter {
     return Math.round(this.#deps.sources.clock.wallMs())
   }
 
-  #ownMessage(): HarmMessage {
+  #ownView(): View {
     const balancer = this.#deps.sources.serf.local().name
     const { sinceMs: gapSinceMs, untilMs: gapUntilMs } = this.#gaps.recent ?? {}
     return {
@@ -472,6 +515,9 @@ export class Reporter {
       gapSinceMs,
       gapUntilMs,
       rate: Math.ceil(this.#rate ?? 0),
+      alerts: this.#shared,
+      notifies: this.#deps.config().notify !== undefined,
+      notified: this.#notifier.notified,
     }
   }
 

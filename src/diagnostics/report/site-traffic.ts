@@ -16,13 +16,14 @@ import {
   type Histogram,
   HistogramJson,
   histogramJson,
+  mergeSlowPaths,
   type Metrics,
   NO_TRAFFIC,
   percentilesOf,
   type Sample,
   type Series,
 } from '../../metrics/index.ts'
-import { type AskDeps, askBalancer, askForFigures, otherBalancersOf } from '../traffic/ask-balancers.ts'
+import { askBalancer, type AskDeps, askForFigures, otherBalancersOf } from '../traffic/ask-balancers.ts'
 import { type AllFigures, failuresOf, historyOf } from '../traffic/site-figures.ts'
 import { addTally, ALL, count, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
 import {
@@ -40,6 +41,7 @@ export interface SiteTrafficDeps extends AskDeps {
   readonly wantsAccessLog: () => boolean
 }
 
+const SLOW_PATHS_MAX = 32
 const SERVERS_MAX = 20_000
 const rate = z.number().min(0).max(1e12)
 
@@ -328,13 +330,24 @@ function slotOf({ wallMs, spanMs, isSampled, pools, timed = [] }: Sample): Slot 
     const { requests, failed, failures } = reading
     const waiting = reading.waiting + reading.queued
     const counts = (answersOf.get(pool) ?? []).map(({ bucket, weight }) => [bucket, weight] as const)
+    const slow = mergeSlowPaths(
+      (answersOf.get(pool) ?? []).flatMap(({ slow, ms, weight }) =>
+        slow ? { ...slow, count: Math.round(weight), totalMs: ms * Math.round(weight), maxMs: ms } : [],
+      ),
+      SLOW_PATHS_MAX,
+    )
     const isIdle = requests + failed + waiting + failures.length + counts.length === 0
     return isIdle
       ? []
-      : [[pool, { requests, failed, waiting, times: addTo(new Map(), counts), failures }] as const]
+      : [
+          [
+            pool,
+            { requests, failed, waiting, times: addTo(new Map(), counts), failures, slow },
+          ] as const,
+        ]
   })
   const all = tallies.reduce(
-    (sum, [, tally]) => addTally(sum, { ...tally, failures: [] }),
+    (sum, [, tally]) => addTally(sum, { ...tally, failures: [], slow: [] }),
     emptyTally(),
   )
   const waiting = tallies.reduce((sum, [, tally]) => sum + tally.waiting, 0)

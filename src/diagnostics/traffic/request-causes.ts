@@ -1,8 +1,8 @@
-import { groupBy } from '../../base/index.ts'
+import { groupBy, sumOf } from '../../base/index.ts'
 import type { AccessRecord } from '../../haproxy/index.ts'
 import { isAbandoned, isFailedCall } from '../../metrics/index.ts'
-import { RECENT_MS } from '../findings/cases.ts'
-import type { RequestCause } from '../../messages/index.ts'
+import { RECENT_MS } from '../alerts/cases.ts'
+import type { RequestCause } from '../alerts/request-alert.ts'
 
 const KEPT_MAX = 200
 /** Visitors choose the paths. So a sentence has only their beginning, and nothing that a shell would run. */
@@ -13,7 +13,21 @@ export class RequestCauses {
   /** The newest is last. */
   #requests: readonly (AccessRecord & Pick<RequestCause, 'code'>)[] = []
 
+  /** The numbers of requests that HAProxy could not read. They have no pool and no path. */
+  #unread: readonly { readonly atMs: number; readonly count: number }[] = []
+
+  /** The number of requests that were too large, or not HTTP. */
+  get unread(): number {
+    return sumOf(this.#unread, 'count')
+  }
+
   add(earlyEnds: readonly AccessRecord[], atMs: number): void {
+    const count = earlyEnds.filter(
+      ({ method, ending }) => method === '<BADREQ>' && ending === 'PR',
+    ).length
+    this.#unread = [...this.#unread, { atMs, count }].filter(
+      second => second.count > 0 && Math.abs(atMs - second.atMs) < RECENT_MS,
+    )
     const added = earlyEnds.flatMap(request => {
       const code = codeOf(request)
       return code === undefined ? [] : [{ ...request, code }]

@@ -1,4 +1,4 @@
-import type { Warning } from '../../messages/index.ts'
+import type { RequestAlert } from '../alerts/request-alert.ts'
 
 /** A site is busy with this many requests a second, for a minute, with hardly a pause. */
 const BUSY = { rateMin: 10, seconds: 60, activeSecondsMin: 55 }
@@ -15,7 +15,7 @@ export interface EndedTraffic {
   readonly addresses: number
 }
 
-/** Notices that a busy site suddenly gets no requests. Only the silence of real visitors is a warning. */
+/** Notices that a busy site suddenly gets no requests. Only the silence of real visitors is an alert. */
 export class Silence {
   /** The last minute, and the seconds of a silence. */
   #seconds: readonly { readonly rate: number; readonly addresses: number }[] = []
@@ -48,11 +48,11 @@ export class Silence {
     if (isBack || atMs - (this.#silence?.atMs ?? atMs) >= SILENCE_MS_MAX) this.#silence = undefined
   }
 
-  warnings(): Warning[] {
+  alerts(): RequestAlert[] {
     return this.#silence?.wereVisitors ? [{ code: 'no-requests', rate: this.#silence.rate }] : []
   }
 
-  /** Returns traffic that has ended without a warning, once. */
+  /** Returns traffic that has ended without an alert, once. */
   takeNews(): EndedTraffic | undefined {
     const news = this.#news
     this.#news = undefined

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Range } from '../../api/index.ts'
 import { silentLog, systemClock } from '../../base/index.ts'
-import type { Failure } from '../../metrics/index.ts'
+import type { Failure, SlowPath } from '../../metrics/index.ts'
 import { bucketOf } from '../../metrics/histogram.ts'
 import { failuresOf, historyOf } from './site-figures.ts'
 import { ALL } from './slot.ts'
@@ -26,7 +26,10 @@ class Counter {
   }
 
   /** Counts `rate` requests a second that take `ms`. */
-  count(forMs: number, { rate = 10, ms = 20, stepMs = 1_000, failures = [] as Failure[] } = {}): void {
+  count(
+    forMs: number,
+    { rate = 10, ms = 20, stepMs = 1_000, failures = [] as Failure[], slow = [] as SlowPath[] } = {},
+  ): void {
     for (let doneMs = 0; doneMs < forMs; doneMs += stepMs, this.wallMs += stepMs) {
       const requests = (rate * stepMs) / 1_000
       const web = {
@@ -35,6 +38,7 @@ class Counter {
         waiting: 0,
         times: new Map([[bucketOf(ms), requests]]),
         failures,
+        slow,
       }
       const pools = new Map([
         [ALL, { ...web, failures: [] }],
@@ -170,11 +174,22 @@ test('figures from a member are refused if they have a wrong form, or control ch
       untilMs: 1,
       steps: [],
       shortSteps: [],
-      whole: [1, 1, false, [['web', ...tally]]],
+      whole: [1, 1, false, [['web', ...tally, []]]],
       lacks: [],
     }).success
   expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/', null, 1, 1]]])).toBe(true)
   expect(accepts([1, 1, 0, [], [['closed', 502, 'GET', '/\u001b[2J', null, 1, 1]]])).toBe(false)
   expect(accepts([1, 1, 0, [1e9, 1], []])).toBe(false)
   expect(accepts([-1, 1, 0, [], []])).toBe(false)
+})
+
+test('the slowest paths of all balancers are listed, the slowest first', async () => {
+  const [first, second] = [new Counter(), new Counter()]
+  const once = (path: string, ms: number) => ({ method: 'GET', path, count: 1, totalMs: ms, maxMs: ms })
+  first.count(20_000, { slow: [once('/search', 300), once('/report', 1_000)] })
+  second.count(20_000, { slow: [once('/report', 3_000)] })
+  expect(failuresOf(await allOf('10m', first, second)).slow).toMatchObject([
+    { pool: 'web', path: '/report', count: 40, meanMs: 2_000, maxMs: 3_000 },
+    { path: '/search', count: 20, meanMs: 300 },
+  ])
 })

@@ -49,11 +49,22 @@ export function failuresOf(all: AllFigures): FailureList {
     )
     .sort((a, b) => b.count - a.count)
     .slice(0, REQUESTS_LISTED)
+  const slow = (asked === ALL ? poolsIn(all) : [asked])
+    .flatMap(pool =>
+      wholeOf(all, pool).slow.map(({ totalMs, ...path }) => ({
+        pool,
+        ...path,
+        meanMs: Math.round(totalMs / Math.max(1, path.count)),
+      })),
+    )
+    .sort((a, b) => b.meanMs - a.meanMs)
+    .slice(0, REQUESTS_LISTED)
   const { failed } = wholeOf(all, asked)
   return {
     ...coverageOf(all),
     failed,
     requests,
+    slow: slow.length === 0 ? undefined : slow,
     others: Math.max(0, failed - sumOf(requests, 'count')),
   }
 }

@@ -9,6 +9,10 @@ import {
   HistogramJson,
   histogramJson,
   mergeFailures,
+  mergeSlowPaths,
+  type SlowPath,
+  SlowPathJson,
+  slowPathJson,
 } from '../../metrics/index.ts'
 
 /** The requests of a pool, or of several. */
@@ -19,6 +23,7 @@ export interface Tally {
   waiting: number
   readonly times: Histogram
   failures: readonly Failure[]
+  slow: readonly SlowPath[]
 }
 
 export interface Slot {
@@ -35,7 +40,7 @@ export interface Slot {
 /** No pool can have this name. */
 export const ALL = ''
 export const POOLS_MAX = 2_000
-/** The kinds of failures of a pool in memory. */
+/** The kinds of failures, and the slow paths, of a pool in memory. */
 const FAILURES_MAX = 64
 /** The same in a written slot. Its pools share `together`. */
 const WRITTEN_FAILURES = { min: 4, max: 24, together: 96 }
@@ -43,10 +48,18 @@ const WRITTEN_FAILURES = { min: 4, max: 24, together: 96 }
 export const count = z.int().min(0)
 
 const TallyJson = z
-  .tuple([z.string(), count, count, count, HistogramJson, z.array(FailureJson).max(FAILURES_MAX)])
-  .transform(([pool, requests, failed, waiting, times, failures]): [string, Tally] => [
+  .tuple([
+    z.string(),
+    count,
+    count,
+    count,
+    HistogramJson,
+    z.array(FailureJson).max(FAILURES_MAX),
+    z.array(SlowPathJson).max(FAILURES_MAX),
+  ])
+  .transform(([pool, requests, failed, waiting, times, failures, slow]): [string, Tally] => [
     pool,
-    { requests, failed, waiting, times, failures },
+    { requests, failed, waiting, times, failures, slow },
   ])
 
 /** Reads the result of `slotJson`. */
@@ -64,15 +77,18 @@ export const SlotJson = z
 /** Writes a slot as lists of values. With the names of the fields, a week would not fit into the files. */
 export function slotJson({ atMs, measuredMs, isSampled, pools }: Slot): unknown[] {
   const { min, max, together } = WRITTEN_FAILURES
-  const failing = [...pools.values()].filter(({ failures }) => failures.length > 0).length
+  const failing = [...pools.values()].filter(
+    ({ failures, slow }) => failures.length + slow.length > 0,
+  ).length
   const share = Math.min(max, Math.max(min, Math.floor(together / failing)))
   const tallies = [...pools]
     .slice(0, POOLS_MAX)
-    .map(([pool, { requests, failed, waiting, times, failures }]) => [
+    .map(([pool, { requests, failed, waiting, times, failures, slow }]) => [
       pool,
       ...[requests, failed, waiting].map(Math.floor),
       histogramJson(times),
       mergeFailures(failures, share).map(failureJson),
+      slow.slice(0, share / 2).map(slowPathJson),
     ])
   return [atMs, Math.floor(measuredMs), isSampled, tallies]
 }
@@ -82,7 +98,7 @@ export function emptySlot(atMs: number): Slot {
 }
 
 export function emptyTally(): Tally {
-  return { requests: 0, failed: 0, waiting: 0, times: new Map(), failures: [] }
+  return { requests: 0, failed: 0, waiting: 0, times: new Map(), failures: [], slow: [] }
 }
 
 /**
@@ -111,6 +127,7 @@ export function addTally(sum: Tally, tally: Tally): Tally {
   addTo(sum.times, tally.times)
   if (tally.failures.length > 0)
     sum.failures = mergeFailures([...sum.failures, ...tally.failures], FAILURES_MAX)
+  if (tally.slow.length > 0) sum.slow = mergeSlowPaths([...sum.slow, ...tally.slow], FAILURES_MAX)
   return sum
 }
 

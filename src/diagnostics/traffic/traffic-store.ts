@@ -132,7 +132,7 @@ export class TrafficStore implements AsyncDisposable {
       if (slot === undefined) return
       addSlot(whole, slot, (tally, name) => (isAsked(name) ? tally : undefined))
       addSlot(slotFor(steps, atMs, stepMs), slot, (tally, name) =>
-        name === pool ? { ...tally, failures: [] } : undefined,
+        name === pool ? { ...tally, failures: [], slow: [] } : undefined,
       )
       if (each) addSlot(slotFor(shortSteps, atMs, shortStepMs), slot, countsOf)
     }
@@ -191,7 +191,7 @@ function slotFor(slots: Map<number, Slot>, atMs: number, stepMs: number): Slot {
 }
 
 function countsOf(tally: Tally): Tally {
-  return { ...tally, times: new Map(), failures: [] }
+  return { ...tally, times: new Map(), failures: [], slow: [] }
 }
 
 function lineOf(slot: Slot): string {

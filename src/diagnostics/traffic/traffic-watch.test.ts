@@ -39,7 +39,20 @@ test('one visitor who gives up or stalls is no reason for a pager, but several a
 })
 
 test("a sentence has nothing from a visitor's path that a shell would run", () => {
-  expect(watchAfter(GAVE_UP, ['a']).warnings()).toMatchObject([
-    { cause: { requests: ['GET /__evil_'] } },
-  ])
+  expect(watchAfter(GAVE_UP, ['a']).alerts()).toMatchObject([{ cause: { requests: ['GET /__evil_'] } }])
+})
+
+test('many requests that HAProxy cannot read raise an alert, and a few do not', () => {
+  const watch = new TrafficWatch()
+  const codesAfter = (atMs: number, count: number) => {
+    const earlyEnds = Array.from(
+      { length: count },
+      () => ({ method: '<BADREQ>', ending: 'PR', status: 400 }) as never,
+    )
+    watch.add(atMs, sampleOf({}, { earlyEnds }), 0)
+    return watch.alerts().map(({ code }) => code)
+  }
+  expect(codesAfter(1_000, 3)).toEqual([])
+  expect(codesAfter(2_000, 20)).toEqual(['request-too-large'])
+  expect(codesAfter(700_000, 0)).toEqual([])
 })

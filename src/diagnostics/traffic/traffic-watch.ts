@@ -1,20 +1,27 @@
+import type { EVIDENCE } from '../../api/index.ts'
 import { groupBy, sumOf } from '../../base/index.ts'
 import type { NotableVisitors } from '../../haproxy/index.ts'
-import type { Warning } from '../../messages/index.ts'
-import { type BackupServer, isAbandoned, rateOf, type Sample } from '../../metrics/index.ts'
-import { RECENT_MS } from '../findings/cases.ts'
+import {
+  type BackupServer,
+  isAbandoned,
+  type PoolSample,
+  rateOf,
+  type Sample,
+} from '../../metrics/index.ts'
+import { RECENT_MS } from '../alerts/cases.ts'
+import { LASTING_CAUSES, type RequestAlert, type RequestCause } from '../alerts/request-alert.ts'
 import { RequestCauses } from './request-causes.ts'
 import { Silence } from './silence.ts'
 
-/** A request counts for the harm for ten samples. */
+/** A request counts for the status for ten samples. */
 export const WINDOW_MS = 9_500
 /**
- * The harm is `users` from this share of a pool's requests. A scanner makes one or two fail, so with
+ * The status is `outage` from this share of a pool's requests. A scanner makes one or two fail, so with
  * so few, the larger share is needed.
  */
 const FAILED = { shareMin: 0.05, countMin: 3, shareOfFewMin: 0.25 }
 /**
- * One impatient visitor is no reason for `users`. Clients that give up or stall count from this many addresses in
+ * One impatient visitor is no reason for `outage`. Clients that give up or stall count from this many addresses in
  * 10 s, or from this many requests while no answer leaves.
  */
 const ABANDONED_MIN = 3
@@ -24,15 +31,13 @@ const PROXY = { shareMin: 0.5, requestsMin: 3 }
 const QUEUE_SAMPLES = 3
 /** The share of failed requests is a mean of this many samples, so that it does not jump. */
 const SHARE_SAMPLES = 3
+/** Scanners send a few requests that are not HTTP. An alert needs this many in ten minutes. */
+const UNREAD_MIN = 10
 /** A good answer is evidence for this long. */
 const ANSWER_VALID_MS = 60_000
 /** A pool stalls if so many requests have come since its last answer, and the first one is so old. */
 const STALL = { requestsMin: 3, msMin: 3_000 }
-/** No setting helps against these, so they are named only while requests fail. */
-const PASSING_CAUSES = ['request-abandoned', 'answer-broken', 'call-failed']
 
-/** The evidence from requests, for a balancer without a trouble. `stall`: a pool gets requests, and answers none. */
-export const EVIDENCE = ['stall', 'answers', 'nothing'] as const
 export type Evidence = (typeof EVIDENCE)[number]
 
 /** The outcome of a pool's requests in the last 10 s. */
@@ -67,11 +72,11 @@ export class TrafficWatch {
    * Call this each second.
    * @param sample undefined if HAProxy has not answered
    * @param otherRate requests a second on other balancers
-   * @returns true if the warnings or the evidence have changed
+   * @returns true if the alerts or the evidence have changed
    */
   add(atMs: number, sample: Sample | undefined, otherRate: number): boolean {
     const summary = (ms: number) =>
-      JSON.stringify([this.warnings(), this.evidence(ms), this.#failedAtMs.size, this.#backups.length])
+      JSON.stringify([this.alerts(), this.evidence(ms), this.#failedAtMs.size, this.#backups.length])
     const before = summary(this.#samples.at(-1)?.wallMs ?? atMs)
     // If the clock was set back, old entries would stay until it has caught up.
     const isRecent = (entryMs: number) => Math.abs(atMs - entryMs) < WINDOW_MS
@@ -86,20 +91,27 @@ export class TrafficWatch {
     this.#backups = [...this.#backups, ...used.map(backup => ({ ...backup, atMs }))]
   }
 
-  /** These warnings become findings. */
-  warnings(): Warning[] {
+  alerts(): RequestAlert[] {
     const newCauses = this.#causes.since((this.#samples[0]?.wallMs ?? Number.POSITIVE_INFINITY) - 1_000)
-    const lasting = this.#causes.since(0).filter(({ code }) => !PASSING_CAUSES.includes(code))
-    const warnings: Warning[] = [...lasting, ...this.#visitorWarnings()]
+    const lasting = this.#causes.since(0).filter(isLasting)
+    const alerts: RequestAlert[] = [...lasting, ...this.#visitorAlerts()]
+    const refused = this.#causes.unread
+    if (refused >= UNREAD_MIN) alerts.push({ code: 'request-too-large', refused })
     for (const [pool, { queued }] of this.#samples.at(-1)?.pools ?? []) {
       const samples = this.#samplesOf(pool)
       const failed = sumOf(samples, 'failed')
       const queues = samples.slice(-QUEUE_SAMPLES).filter(sample => sample.queued > 0)
-      if (queues.length === QUEUE_SAMPLES) warnings.push({ code: 'requests-queue', pool, queued })
+      if (queues.length === QUEUE_SAMPLES) alerts.push({ code: 'requests-queue', pool, queued })
       const cause = newCauses.find(cause => cause.pool === pool && cause.code !== 'answer-timed-out')
-      if (failed > 0) warnings.push({ code: 'requests-fail', pool, failed, cause })
+      if (failed > 0)
+        alerts.push({
+          code: 'requests-fail',
+          pool,
+          failed,
+          cause: cause ?? errorAnswersIn(pool, samples),
+        })
     }
-    return [...warnings, ...this.silence.warnings()]
+    return [...alerts, ...this.silence.alerts()]
   }
 
   /** Lists the pools in which a request has failed, has waited, or has gone to a backup server. */
@@ -187,16 +199,34 @@ export class TrafficWatch {
     return failed > 0 && failed >= shareMin * sumOf(samples, 'requests')
   }
 
-  #visitorWarnings(): Warning[] {
+  #visitorAlerts(): RequestAlert[] {
     const { full, proxies } = this.#visitors
-    const warnings: Warning[] = full === undefined ? [] : [{ code: 'connections-full', ...full }]
+    const alerts: RequestAlert[] = full === undefined ? [] : [{ code: 'connections-full', ...full }]
     const requests = this.#rates.reduce((sum, rate) => sum + rate, 0)
     if (sumOf(proxies, 'forwarded') >= Math.max(PROXY.requestsMin, PROXY.shareMin * requests)) {
       const addresses = proxies
         .toSorted((a, b) => b.forwarded - a.forwarded)
         .map(({ address }) => address)
-      warnings.push({ code: 'unlisted-proxy', addresses: addresses.slice(0, 3).sort() })
+      alerts.push({ code: 'unlisted-proxy', addresses: addresses.slice(0, 3).sort() })
     }
-    return warnings
+    return alerts
   }
+}
+
+function isLasting(cause: RequestCause): cause is RequestCause & RequestAlert {
+  return LASTING_CAUSES.some(code => code === cause.code)
+}
+
+/** Names the requests that servers have answered with a status 5xx, the most frequent first. */
+function errorAnswersIn(pool: string, samples: readonly PoolSample[]): RequestCause | undefined {
+  const errors = samples.flatMap(({ failures }) =>
+    failures.filter(({ code, path }) => code === 'server-error' && path !== '*'),
+  )
+  const byRequest = [...groupBy(errors, ({ method, path }) => `${method} ${path}`)]
+  const requests = byRequest
+    .sort(([, a], [, b]) => sumOf(b, 'count') - sumOf(a, 'count'))
+    .map(([request]) => request)
+  return requests.length === 0
+    ? undefined
+    : { code: 'error-answer', pool, requests: requests.slice(0, 3), tookMs: 0 }
 }

@@ -1,5 +1,5 @@
 /** Collects the facts for a question from this node and from other agents. */
-import type { AddressReport, DrainReport, HistoryRecord } from '../../api/index.ts'
+import type { AddressReport, DrainReport, HistoryRecord, HostFacts } from '../../api/index.ts'
 import { type Clock, deferred, formatAddress, ipToBytes } from '../../base/index.ts'
 import { addressUseOf } from '../../drain/index.ts'
 import type { ServerStatus } from '../../haproxy/index.ts'
@@ -9,23 +9,22 @@ import { findReplicas } from '../../scaling/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import {
   balancersIn,
-  traefikAgentsIn,
   isHostLocal,
   otherBalancers,
   readEndpoints,
+  traefikAgentsIn,
 } from '../../cluster/index.ts'
 import type {
   AgentFacts,
   BalancerFacts,
+  ClusterFacts,
   DrainFacts,
   Facts,
   MemberFacts,
-  ClusterFacts,
-} from '../findings/facts.ts'
-import { toBalancerProblem, type Warning } from '../../messages/index.ts'
-import { localFacts } from './local-facts.ts'
-import { ASK_ALL_MAX, canBeAsked } from './other-agents.ts'
-import { askAgents, EVERYTHING } from './messages.ts'
+} from '../alerts/facts.ts'
+import { toBalancerProblem } from '../../messages/index.ts'
+import { environmentsOf, localFacts } from './local-facts.ts'
+import { runsServices } from './other-agents.ts'
 import { findSites } from './site-search.ts'
 import type { Sources } from './sources.ts'
 import { matchesMember, nameInJournal } from './search-term.ts'
@@ -72,7 +71,7 @@ export async function collectFacts(
       : { subject: nameInJournal(searchTerm, own.servers) }
   const [others, drains, records, balancerFacts, scaled, addresses, differences] = await Promise.all([
     isQuick
-      ? [{ answers: sources.others.lastAnswers(), silent: [] }]
+      ? { answers: [...sources.others.lastAnswers()], silent: [] }
       : askOthers(sources, members, own, sharedName),
     isQuick ? localDrains(sources, own) : readDrains(sources),
     isQuick ? [] : readRecords(sources, recordQuery),
@@ -82,7 +81,9 @@ export async function collectFacts(
     isQuick || searchTerm !== undefined ? [] : sources.compareSettings(),
   ])
   const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
-  const all = [own, ...others.flatMap(({ answers }) => [...answers.values()])]
+  const all = [own, ...others.answers.map(([name, answer]) => factsFrom(name, answer))]
+  const last = [...sources.others.lastAnswers()]
+  const environments = [[node, { environments: environmentsOf(sources) }] as const, ...last]
   return {
     searchTerm,
     node,
@@ -100,9 +101,23 @@ export async function collectFacts(
     unusedPools: balancer?.unusedPools() ?? [],
     titles: balancer?.titles() ?? new Map(),
     balancer: balancerFacts,
-    cluster: clusterFacts(sources, isQuick, differences),
+    cluster: clusterFacts(sources),
+    raised: [
+      ...serf.warnings(),
+      ...sources.raised(),
+      ...(isQuick ? [] : sources.keyWarnings()),
+      ...differences,
+    ],
+    reported: [
+      ...last.flatMap(([node, { alerts }]) => alerts.map(alert => ({ ...alert, node }))),
+      ...sources.reported(),
+    ],
+    environments: environments.flatMap(([node, host]) =>
+      host.environments.map(found => ({ ...found, node })),
+    ),
+    needsKey: sources.others.needsKey,
     journalProblem: journal.problem,
-    silent: others.flatMap(({ silent }) => silent),
+    silent: others.silent,
   }
 }
 
@@ -141,28 +156,36 @@ function defaultPoolOf({ balancer }: Sources): string {
  * Asks the agents of `members`. If this node is not a balancer, also asks the balancers.
  * @param searchTerm undefined: asks members for all they know, and balancers about this node
  */
-function askOthers(
+async function askOthers(
   sources: Sources,
   members: readonly SerfMember[],
   own: AgentFacts,
   searchTerm?: string,
 ) {
-  const { serf, balancer } = sources
+  const { serf, balancer, others } = sources
   const self = serf.local().name
-  const readyNames = new Set(
-    own.servers.filter(server => server.state === 'ready').map(server => server.name),
-  )
+  if (searchTerm === undefined && balancer !== undefined) {
+    const silent = await others.askAll()
+    return { answers: [...others.lastAnswers()], silent }
+  }
+  const isReady = (member: string) =>
+    own.servers.some(({ name, state }) => name === member && state === 'ready')
   const nodes = members
-    .filter(member => member.name !== self && canBeAsked(member))
+    .filter(member => member.name !== self && runsServices(member))
     .map(({ name }) => name)
-    .filter(
-      name => members.length <= ASK_ALL_MAX || !readyNames.has(name) || sources.others.hadTrouble(name),
-    )
+    .sort((a, b) => Number(isReady(a)) - Number(isReady(b)))
   const balancers = balancer === undefined ? otherBalancers(serf) : []
-  return Promise.all([
-    askAgents(sources.peers, nodes, searchTerm ?? EVERYTHING),
-    askAgents(sources.peers, balancers, searchTerm ?? self),
-  ])
+  const { answers, silent } = await others.askAbout([...balancers, ...nodes], searchTerm ?? self)
+  return { answers: [...answers], silent }
+}
+
+/** Adds the name of the agent that has answered. Nobody can answer in the name of another agent. */
+function factsFrom(node: string, { services, pools, servers }: HostFacts): AgentFacts {
+  return {
+    services: services.map(service => ({ ...service, node })),
+    pools: pools.map(pool => ({ ...pool, balancer: node })),
+    servers: servers.map(server => ({ ...server, balancer: node })),
+  }
 }
 
 /** Returns the drains that this balancer has stored, with its own open requests. */
@@ -245,12 +268,8 @@ function hasNewStatus(record: HistoryRecord, member: string, status: string): bo
   return record.after.status === status && record.before?.status !== status
 }
 
-function clusterFacts(
-  sources: Sources,
-  isQuick: boolean,
-  differences: readonly Warning[],
-): ClusterFacts {
-  const { serf, clock, hasJoinList, warnings, keyWarnings } = sources
+function clusterFacts(sources: Sources): ClusterFacts {
+  const { serf, clock, hasJoinList } = sources
   const members = serf.members()
   const failed = members.filter(({ status }) => status === 'failed')
   return {
@@ -261,7 +280,6 @@ function clusterFacts(
     balancers: balancersIn(serf),
     ...(traefikAgentsIn(serf).length > 0 && { hasTraefik: true }),
     isAlone: members.length <= 1 && hasJoinList,
-    warnings: [...serf.warnings(), ...warnings(), ...(isQuick ? [] : keyWarnings()), ...differences],
   }
 }
 
@@ -279,8 +297,8 @@ async function readBalancerFacts(
   isQuick: boolean,
 ): Promise<BalancerFacts | undefined> {
   const { balancer, clock } = sources
-  // If the files had an error that is now corrected, `fileProblem` also ends the warning about it.
-  const readsFiles = !isQuick || sources.warnings().some(warning => 'message' in warning)
+  // If the files had an error that is now corrected, `fileProblem` also ends the alert about it.
+  const readsFiles = !isQuick || sources.raised().some(raised => 'message' in raised)
   const fileProblem = readsFiles ? await withLimit(clock, sources.fileProblem()) : undefined
   if (balancer === undefined) return undefined
   const { haproxy, reloads, problem, drifts, missingSettings, detections } = balancer.status()

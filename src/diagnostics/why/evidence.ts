@@ -1,17 +1,23 @@
-/** Formats the facts behind the findings for the API. */
-import { type AddressReport, placesOf, type WhyEvidence, type WhyFact } from '../../api/index.ts'
+/** Formats the facts behind the alerts for the API. */
+import {
+  type AddressReport,
+  placesOf,
+  type ProbeFacts,
+  type WhyEvidence,
+  type WhyFact,
+} from '../../api/index.ts'
 import type { Detection } from '../../pool/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
-import { addressesIn } from '../findings/addresses.ts'
+import { addressesIn } from '../alerts/addresses.ts'
+import { fromRaised, sentenceOf } from '../alerts/alert.ts'
 import type {
   BalancerFacts,
   DrainFacts,
   Facts,
   MemberFacts,
-  ProbeFacts,
   ServerFacts,
   ServiceFacts,
-} from '../findings/facts.ts'
+} from '../alerts/facts.ts'
 import { addressBalancerText, addressRole, toOneLine, toSentence } from '../../messages/index.ts'
 import { findReplicas, type Replicas } from '../../scaling/index.ts'
 import { scaleReport } from './scale.ts'
@@ -22,7 +28,7 @@ const SHOWN_MAX = 40
 
 /** Returns one block of facts for each service, member, server, drain and detection that concerns the question. */
 export function evidenceOf(facts: Facts): WhyEvidence[] {
-  const { node, cluster, balancer, journalProblem, searchTerm } = facts
+  const { node, balancer, journalProblem, searchTerm } = facts
   const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
   const subjects = [...facts.members, ...facts.servers]
   const isRelevant = (name: string) =>
@@ -54,7 +60,7 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
     ...facts.drains.filter(({ server }) => isRelevant(server)).map(drain => drainEvidence(node, drain)),
     ...detections.map(detection => detectionEvidence(node, detection)),
     ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
-    ...(isAboutNode || cluster.warnings.length > 0 ? [clusterEvidence(facts)] : []),
+    ...(isAboutNode || facts.raised.length > 0 ? [clusterEvidence(facts)] : []),
     ...(journalProblem === undefined
       ? []
       : [block('balancer', 'journal', node, { problem: journalProblem })]),
@@ -110,11 +116,9 @@ function serviceEvidence(service: ServiceFacts): WhyEvidence[] {
   return [process, ...probeEvidence(name, node, service.probe)]
 }
 
-function memberEvidence({ node, cluster }: Facts, member: MemberFacts): WhyEvidence {
+function memberEvidence({ node, raised }: Facts, member: MemberFacts): WhyEvidence {
   const { name, status, statusAgeMs, address, refused, rival } = member
-  const hasOtherKey = cluster.warnings.some(
-    warning => warning.code === 'key-mismatch' && warning.member === name,
-  )
+  const hasOtherKey = raised.some(alert => alert.code === 'key-mismatch' && alert.member === name)
   return block('gossip', name, node, {
     status,
     sinceMs: statusAgeMs,
@@ -181,7 +185,7 @@ function detectionEvidence(node: string, report: Detection): WhyEvidence {
   return block('outlier', server ?? pool, node, { detector, pool, acts: toSentence(report) })
 }
 
-function balancerEvidence({ node, cluster }: Facts, balancer: BalancerFacts): WhyEvidence {
+function balancerEvidence({ node, raised }: Facts, balancer: BalancerFacts): WhyEvidence {
   const { version, haproxy, pid, reloads, problem, drifts, missingSettings } = balancer
   return block('balancer', 'haproxy', node, {
     version,
@@ -189,16 +193,17 @@ function balancerEvidence({ node, cluster }: Facts, balancer: BalancerFacts): Wh
     pid,
     reloads,
     problem: problem?.message,
-    generation: cluster.warnings.find(warning => warning.code === 'rolled-back')?.generation,
+    generation: raised.find(alert => alert.code === 'rolled-back')?.generation,
     changedByHand: drifts.map(drift => `${drift.what}: ${toSentence(drift)}`),
     advice: missingSettings.map(toSentence),
   })
 }
 
-function clusterEvidence({ node, cluster }: Facts): WhyEvidence {
+function clusterEvidence(facts: Facts): WhyEvidence {
+  const { node, cluster, raised } = facts
   const { alive, failed, left, balancers } = cluster
-  const warnings = cluster.warnings.map(toSentence)
-  return block('ring', node, node, { alive, left, failed, balancers, warnings })
+  const alerts = raised.map(alert => sentenceOf(fromRaised(alert, facts)))
+  return block('ring', node, node, { alive, left, failed, balancers, alerts })
 }
 
 function block(

@@ -1,13 +1,13 @@
 import type { FailureList } from '../../api/index.ts'
 import { sumOf } from '../../base/index.ts'
-import type { Facts } from '../findings/facts.ts'
+import type { Facts } from '../alerts/facts.ts'
 import { type AllFigures, failuresOf } from '../traffic/site-figures.ts'
 
 const POOLS_MAX = 4
 
 /**
- * Picks the failed requests that concern a question: all of a site or pool, or those of one server.
- * @returns one list for each pool with such failures
+ * Picks the failed and the slow requests that concern a question: all of a site or pool, or those of one server.
+ * @returns one list for each pool with such requests
  */
 export function failingRequests(all: AllFigures, facts: Facts): FailureList[] {
   const { searchTerm = '', servers, titles, routes = [] } = facts
@@ -20,7 +20,7 @@ export function failingRequests(all: AllFigures, facts: Facts): FailureList[] {
     const requests = list.requests.filter(
       ({ server }) => server !== undefined && names.includes(server),
     )
-    return { ...list, requests, failed: sumOf(requests, 'count'), others: 0 }
+    return { ...list, requests, failed: sumOf(requests, 'count'), others: 0, slow: undefined }
   })
-  return lists.filter(({ failed }) => failed > 0).slice(0, POOLS_MAX)
+  return lists.filter(({ failed, slow }) => failed > 0 || slow !== undefined).slice(0, POOLS_MAX)
 }

@@ -1,19 +1,21 @@
 /** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
+import { createHash } from 'node:crypto'
+import type { HostEnvironment, ProbeFacts } from '../../api/index.ts'
 import { concurrenciesIn } from '../../cluster/index.ts'
 import {
-  probe,
   formatAddress,
   groupBy,
   listeningPorts,
   messageOf,
   MusterError,
+  probe,
   type ProbeTarget,
   readProcess,
 } from '../../base/index.ts'
-import type { ServerStatistics, PoolSettings, ServerStatus } from '../../haproxy/index.ts'
+import type { PoolSettings, ServerStatistics, ServerStatus } from '../../haproxy/index.ts'
 import { checkReadiness, readinessOf, type ServiceStatus } from '../../supervisor/index.ts'
-import type { AgentFacts, ProbeFacts, PoolFacts, ServerFacts, ServiceFacts } from '../findings/facts.ts'
-import { RECENT_MS } from '../findings/cases.ts'
+import type { AgentFacts, PoolFacts, ServerFacts, ServiceFacts } from '../alerts/facts.ts'
+import { RECENT_MS } from '../alerts/cases.ts'
 import { toSentence } from '../../messages/index.ts'
 import type { Series } from '../../metrics/index.ts'
 import { findSites } from './site-search.ts'
@@ -21,6 +23,7 @@ import type { Sources } from './sources.ts'
 import { matchesServer } from './search-term.ts'
 
 const PROBES_MAX = 8
+const VARIABLES_MAX = 500
 const NO_REQUESTS = { requests: 0, failed: 0 }
 const BODY_LENGTH_MAX = 200
 
@@ -54,7 +57,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
   const { name: node, ip } = sources.serf.local()
   const matches = ({ name, endpoint, owner, spec }: ServiceStatus) => {
     if (name === searchTerm) return true
-    // HAProxy and keepalived have findings of their own.
+    // HAProxy and keepalived have alerts of their own.
     if (owner === 'balancer' || owner === 'vip') return false
     if (endpoint === undefined) return [undefined, node, spec.replicaOf].includes(searchTerm)
     return matchesServer(searchTerm, { name: node, ip, ...endpoint })
@@ -65,8 +68,11 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
     const failure = recentFailureOf(service, stateAgeMs)
     const replacement = replacementOf(service, stateAgeMs)
     return {
-      ...service,
       node,
+      name: service.name,
+      state: service.state,
+      restarts: service.restarts,
+      pid,
       lines: failure?.lines ?? lastLines,
       lastLine: failure === undefined ? lastLines.findLast(line => line.trim() !== '') : undefined,
       failure:
@@ -155,6 +161,7 @@ function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
       servers: servers.length + withoutBackups(name, staticServers).length,
       minServers: settings[name]?.min_servers ?? 1,
       holdMs: holdMs === 0 || isStarting === true ? undefined : holdMs,
+      backup: balancer.metrics.backups().find(({ pool, isUp }) => pool === name && isUp)?.name,
       expects,
       hasLimit: concurrencies.has(name) || Boolean(settings[name]?.max_connections),
       isDisabled: (isDisabled && servers.length === 0) || undefined,
@@ -251,4 +258,28 @@ async function probeServer(
     tookMs: Math.round(clock.nowMs() - startedMs),
     ...(hasPassed ? {} : { failure, problem }),
   }
+}
+
+/** Returns the variables of each service that is ready. Of replicas, one counts. */
+export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
+  const { name: node, ip } = serf.local()
+  const ready = services().filter(
+    ({ owner, state }) => state === 'ready' && owner !== 'balancer' && owner !== 'vip',
+  )
+  const specs = new Map(ready.map(({ name, spec }) => [spec.replicaOf ?? name, spec]))
+  return [...specs].map(([service, spec]) => {
+    const fromFiles = (spec.envFiles ?? []).flatMap(({ variables }) => Object.entries(variables))
+    const all = [...new Map([...fromFiles, ...Object.entries(spec.env)])].slice(0, VARIABLES_MAX)
+    return {
+      service,
+      variables: all.map(([name, value]) => ({ name, digest: digestOf(String(value), [node, ip]) })),
+    }
+  })
+}
+
+/** A value with the host's own name or address is meant to differ. So these words do not count. */
+function digestOf(value: string, ownWords: readonly string[]): string {
+  const words = ownWords.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')
+  const general = value.replaceAll(new RegExp(`(?<![a-z\\d])(?:${words})(?![a-z\\d])`, 'gi'), '')
+  return createHash('sha256').update(general).digest('hex').slice(0, 4)
 }

@@ -1,12 +1,11 @@
 /** Formats the replicas for the API. */
 import type { ScaleList, ScaleReport } from '../../api/index.ts'
-import { toSentence } from '../../messages/index.ts'
+import { isAtLeast } from '../../base/index.ts'
 import { type Replicas, replicasSentence } from '../../scaling/index.ts'
-import { hostNote } from '../findings/diagnoses/replicas.ts'
-import { DIAGNOSES } from '../findings/diagnoses/table.ts'
-import { isWarning, sentenceOf } from '../findings/finding.ts'
-import { replicaFindings } from '../findings/findings.ts'
-import { isBlocked, isSetByHand } from '../findings/replicas.ts'
+import { fromRaised, sentenceOf } from '../alerts/alert.ts'
+import { replicaAlerts } from '../alerts/alerts.ts'
+import { isBlocked, isSetByHand } from '../alerts/replicas.ts'
+import { hostNote } from '../alerts/types/replicas.ts'
 import { collectFacts } from './collect.ts'
 import type { Sources } from './sources.ts'
 
@@ -52,17 +51,18 @@ export async function scaleList(sources: Sources, shown: readonly Replicas[]): P
     why: replicas.why,
     isBlocked: isBlocked(replicas),
     warnings: [
-      ...replicaFindings(facts, replicas)
-        .filter(finding => isWarning(finding) || DIAGNOSES[finding.code].isNotice)
-        .map(sentenceOf),
-      // The command of a pool has warnings of its own.
-      ...facts.cluster.warnings
-        .filter(warning => 'pool' in warning && warning.pool === replicas.pool && 'caller' in warning)
-        .map(toSentence),
-      ...facts.cluster.warnings
-        .filter(warning => warning.code === 'cannot-ask' && warning.purpose === 'scale')
-        .map(toSentence),
-    ],
+      ...replicaAlerts(facts, replicas),
+      // The command of a pool has alerts of its own.
+      ...facts.raised
+        .filter(raised =>
+          raised.code === 'cannot-ask'
+            ? raised.purpose === 'scale'
+            : 'caller' in raised && raised.pool === replicas.pool,
+        )
+        .map(raised => fromRaised(raised, facts)),
+    ]
+      .filter(alert => isAtLeast('notice', alert))
+      .map(sentenceOf),
   }))
   return { scale }
 }

@@ -1,7 +1,5 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
-import type { Call } from '../../cluster/index.ts'
-import { decodeJson, encodeJson, INVALID } from '../../codec/index.ts'
 import type { SinkStatus } from '../../logs/index.ts'
 import { toSentence } from '../../messages/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
@@ -16,27 +14,13 @@ const WELL: SinkStatus = {
   lostBytes: 0,
 }
 
-/** Makes the watch of the balancer `lb`. `web-2` and a stranger answer with `other`, through the call's JSON. */
+/** Makes the watch of the balancer `lb`. `web-2` has told the sinks `other`. */
 function watchOf(own: SinkStatus[], other: readonly SinkStatus[] = []) {
   const clock = new VirtualClock()
-  const members = ['lb', 'web-2'].map(
-    name => ({ name, status: 'alive', tags: { role: 'balancer' } }) as unknown as SerfMember,
-  )
-  const asked = { count: 0 }
-  const askMembers = async <Request, Answer>(
-    { answer }: Call<Request, Answer>,
-    _request: Request,
-    onAnswer?: (node: string, answer: Answer) => void,
-  ) => {
-    asked.count++
-    const read = answer.read(decodeJson(encodeJson(answer.write(other as Answer))))
-    if (read !== INVALID) for (const node of ['web-2', 'stranger']) onAnswer?.(node, read)
-    return new Map<string, Answer>()
-  }
-  const serf = { local: () => members[0] as SerfMember, members: () => members }
-  const peers = { askMembers, answer: () => () => undefined }
-  const watch = new SinkWatch({ serf, peers, clock, own: () => own })
-  return { watch, clock, members, asked, codes: () => watch.warnings().map(({ code }) => code) }
+  const serf = { local: () => ({ name: 'lb' }) as SerfMember }
+  const others = { lastAnswers: () => new Map([['web-2', { sinks: other } as never]]) }
+  const watch = new SinkWatch({ serf, others, clock, own: () => own })
+  return { watch, clock, codes: () => watch.alerts().map(({ code }) => code) }
 }
 
 const failing = (forMs: number) => ({ failure: { problem: 'it says 401', forMs } })
@@ -56,7 +40,7 @@ test.each<[string, Partial<SinkStatus>, string[]]>([
 test('lost lines are a warning for an hour, and stay in the status', () => {
   const own = [{ ...WELL, lostBytes: 3 * 2 ** 20 }]
   const { watch, clock, codes } = watchOf(own)
-  expect(watch.warnings().map(toSentence)[0]).toContain('log.ship.otlp on lb has lost lines (3 MiB)')
+  expect(watch.alerts().map(toSentence)[0]).toContain('log.ship.otlp on lb has lost lines (3 MiB)')
   clock.advance(3_600_000)
   expect(watch.reports()).toMatchObject([
     { needsLook: false, note: 'up to date; 3 MiB lost', target: 'https://logs.test/v1/logs' },
@@ -65,7 +49,7 @@ test('lost lines are a warning for an hour, and stay in the status', () => {
   expect(codes()).toEqual(['sink-lost'])
 })
 
-test('a balancer has one warning for all hosts, also if their words are long, until a host leaves', () => {
+test('a balancer has one warning for all hosts', () => {
   const words = '\u001b[31m€"'.repeat(100)
   const other = ['otlp', 'elasticsearch', 'syslog', 'file'].map(sink => ({
     ...WELL,
@@ -73,23 +57,15 @@ test('a balancer has one warning for all hosts, also if their words are long, un
     failure: { problem: words, forMs: 60_000 },
     rejected: { records: 1, reason: words, agoMs: 4_000_000 },
   }))
-  const { watch, members, asked } = watchOf([{ ...WELL, ...failing(60_000) }], other)
-  const sentences = watch.warnings().map(toSentence)
+  const { watch } = watchOf([{ ...WELL, ...failing(60_000) }], other)
+  const sentences = watch.alerts().map(toSentence)
   expect(sentences).toHaveLength(4)
   expect(sentences[0]).toContain('log.ship.otlp on lb and web-2 has failed for 1 m: it says 401.')
   expect([...sentences, ...watch.reports().map(({ note }) => note)].join()).not.toContain('\u001b')
-  members.pop()
-  expect(watch.reports().map(({ host }) => host)).toEqual(['lb'])
-  expect(asked.count).toBe(1)
-})
-
-test('a balancer without a sink asks nobody', () => {
-  const { watch, asked } = watchOf([], [WELL])
-  expect([watch.reports(), asked.count]).toEqual([[], 0])
 })
 
 test('a log that was emptied is a warning, although the size of the loss is not known', () => {
   const { watch } = watchOf([{ ...WELL, gapsWithoutSize: 1 }])
-  expect(watch.warnings().map(toSentence)).toEqual([expect.stringContaining('may lack lines')])
+  expect(watch.alerts().map(toSentence)).toEqual([expect.stringContaining('may lack lines')])
   expect(watch.reports()).toMatchObject([{ note: 'up to date; lines may be lost' }])
 })

@@ -1,7 +1,7 @@
 /** Finds what a host name, a container's name or a Compose service stands for. */
 import type { BalancerSettings } from '../../haproxy/index.ts'
 import { type ContainerSite, coversHost, coversPath } from '../../routes/index.ts'
-import type { Facts } from '../findings/facts.ts'
+import type { Facts } from '../alerts/facts.ts'
 import type { Sources } from './sources.ts'
 
 /** For example `https://shop.example.org:8443/api`. */

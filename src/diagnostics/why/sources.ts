@@ -1,4 +1,10 @@
-import type { AddressReport, DrainReport, ReportProvider, SinkReport } from '../../api/index.ts'
+import type {
+  AddressReport,
+  DrainReport,
+  HostFacts,
+  ReportProvider,
+  SinkReport,
+} from '../../api/index.ts'
 import type { Clock, Log } from '../../base/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
@@ -11,8 +17,8 @@ import type { Balancer, BalancerStatus, ServerStatistics } from '../../haproxy/i
 import type { Metrics } from '../../metrics/index.ts'
 import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/index.ts'
 import type { AddressStatus } from '../../vip/index.ts'
+import type { RaisedAlert, ReportedAlert } from '../alerts/facts.ts'
 import type { OtherAgents } from './other-agents.ts'
-import type { PeerQueries } from '../../cluster/index.ts'
 
 /** The facts that the balancer of this node provides. */
 export interface BalancerSource {
@@ -35,7 +41,6 @@ export interface Sources {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Engine
-  readonly peers: PeerQueries
   readonly others: OtherAgents
   readonly overview: Pick<Overview, 'known' | 'ask'>
   readonly hasJoinList: boolean
@@ -43,11 +48,17 @@ export interface Sources {
   readonly services: () => readonly ServiceStatus[]
   /** The containers with labels: on a balancer those of all hosts, otherwise those of this host. */
   readonly containers: () => readonly ContainerSite[]
-  readonly warnings: () => Warning[]
+  /** The alerts that the parts of this agent raise. */
+  readonly raised: () => RaisedAlert[]
+  /** The errors of the other balancers. Empty if this node is not a balancer. */
+  readonly reported: () => readonly ReportedAlert[]
+  /** Returns the wall clock time since which an error has fired. Only a balancer knows it. */
+  readonly sinceOf: (id: string) => number | undefined
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>
   /** Empty without `log.ship`. */
   readonly sinks: () => readonly SinkReport[]
+  readonly ownSinks: () => HostFacts['sinks']
   /** The shared addresses. Empty if this node is not a balancer. */
   readonly addresses: () => readonly AddressStatus[]
   /** Asks the balancers for the shared addresses. Empty if none answers. */

@@ -9,7 +9,6 @@ import { OtherAgents } from './other-agents.ts'
 import { quickReport, whyReport } from './why.ts'
 import type { Sources } from './sources.ts'
 import { SERVER, withFacts, withRandomSentences } from '../../../test/support/sample-facts.ts'
-import { peerQueries } from '../../cluster/index.ts'
 
 const member = (name: string, ip: string, tags: Record<string, string>) =>
   ({ name, ip, port: 7946, tags, status: 'alive', goneAtMs: 0 }) as unknown as SerfMember
@@ -23,6 +22,7 @@ const APP = {
   pid: undefined,
   reason: undefined,
   lastLines: [],
+  spec: { env: {} },
   endpoint: { pool: 'web', port: 3000 },
 } as unknown as ServiceStatus
 const STATUS = {
@@ -63,22 +63,23 @@ function sources(...others: SerfMember[]): Sources {
     members: () => [LB, ...others],
     warnings: () => [],
     state: () => 'alive',
-    query: async ({ filters }: { filters: { nodes: string[] } }) =>
-      (async function* () {
-        for (const from of filters.nodes) yield { kind: 'ack', from }
-      })(),
   }
-  const peers = peerQueries({ serf: serf as never, clock, log: silentLog })
+  const peers = {
+    canAsk: () => true,
+    askEach: async () => ({ answers: new Map(), failures: new Map() }),
+  }
   return {
     clock,
     log: silentLog,
     overview: { known: () => [], ask: async () => [] },
     hasJoinList: false,
     services: () => [APP],
-    warnings: () => [],
+    raised: () => [],
+    reported: () => [],
+    ownSinks: () => [],
+    sinceOf: () => undefined,
     serf: serf as never,
     journal: { read: async () => ({ records: [] }) as never, problem: undefined },
-    peers,
     others: new OtherAgents({ serf: serf as never, clock, peers }),
     drains: async () => [],
     containers: () => [],
@@ -104,19 +105,19 @@ function sources(...others: SerfMember[]): Sources {
 }
 
 test('muster why finds a service that runs on the balancer itself, and says that it takes traffic', async () => {
-  expect((await whyReport(sources(), 'app')).verdict).toMatchObject({ code: 'serving', severity: 'ok' })
+  expect((await whyReport(sources(), 'app')).answer).toMatchObject({ code: 'serving', level: 'ok' })
 })
 
-test('why, doctor and status show the same findings: an unknown pool, and a service that is not ready', async () => {
+test('why, doctor and status show the same alerts: an unknown pool, and a service that is not ready', async () => {
   const cluster = [
     member('shop-1', '10.0.0.3', { 'pool.shop': '3000' }),
     member('web-2', '10.0.0.2', { 'pool.web': '' }),
   ]
   const codes = ['unknown-pool', 'withdrawn']
-  const inStatus = async () => (await quickReport(sources(...cluster))).findings.map(({ code }) => code)
+  const inStatus = async () => (await quickReport(sources(...cluster))).alerts.map(({ code }) => code)
   const inWhy = async () => {
-    const { verdict, also } = await whyReport(sources(...cluster), undefined)
-    return [verdict, ...also].map(({ code }) => code)
+    const { answer, also } = await whyReport(sources(...cluster), undefined)
+    return [answer, ...also].map(({ code }) => code)
   }
   expect([await inStatus(), await inWhy()]).toEqual([codes, codes])
   expect(await withRandomSentences(async () => [await inStatus(), await inWhy()])).toEqual([
@@ -129,13 +130,13 @@ test.each([
   ['a balancer', sources()],
   ['a host without a balancer', { ...sources(), balancer: undefined }],
 ])('the status of %s no longer shows an error in the files after its correction', async (_, host) => {
-  let warnings: ReturnType<Sources['warnings']> = [{ code: 'config-invalid', message: 'a typo' }]
+  let warnings: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
   const fileProblem = async () => {
     warnings = [] // as `Configuring` does if the files have the configuration in force
     return undefined
   }
-  const { findings } = await quickReport({ ...host, warnings: () => warnings, fileProblem })
-  expect(findings.map(({ code }) => code)).not.toContain('config-invalid')
+  const { alerts } = await quickReport({ ...host, raised: () => warnings, fileProblem })
+  expect(alerts.map(({ code }) => code)).not.toContain('config-invalid')
 })
 
 test('status lists a member whose service is not ready as a server that is down', async () => {

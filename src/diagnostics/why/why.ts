@@ -1,17 +1,16 @@
-/** Answers `muster why`, `muster doctor` and the warnings of `muster status`. */
+/** Answers `muster why`, `muster doctor` and the alerts of `muster status`. */
 import {
+  type AlertReport,
   type HistoryRecord,
   NotFoundError,
   type ServerReport,
   type WhyReport,
-  type FindingReport,
 } from '../../api/index.ts'
-import { formatAddress, hintFor, parseHostPort } from '../../base/index.ts'
-import { type Case, changesIn, lastProofOfExistence, makeCases, poolsOf } from '../findings/cases.ts'
-import { DIAGNOSES } from '../findings/diagnoses/table.ts'
-import type { Facts } from '../findings/facts.ts'
-import { type Finding, isWarning, makeFinding, sentenceOf } from '../findings/finding.ts'
-import { findingsOf, missingServers } from '../findings/findings.ts'
+import { formatAddress, hintFor, isAtLeast, parseHostPort } from '../../base/index.ts'
+import { type Case, changesIn, lastProofOfExistence, makeCases, poolsOf } from '../alerts/cases.ts'
+import type { Facts } from '../alerts/facts.ts'
+import { type Alert, codeOf, fromRaised, makeAlert, sentenceOf } from '../alerts/alert.ts'
+import { alertsOf, missingServers } from '../alerts/alerts.ts'
 import type { AllFigures } from '../traffic/site-figures.ts'
 import { toSentence } from '../../messages/index.ts'
 import { collectFacts } from './collect.ts'
@@ -23,7 +22,7 @@ import { nameInJournal } from './search-term.ts'
 
 const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4
-const FURTHER_FINDINGS_MAX = 32
+const FURTHER_ALERTS_MAX = 32
 
 /**
  * @param askForFigures asks all balancers for their last minutes
@@ -35,24 +34,25 @@ export async function whyReport(
   askForFigures?: () => Promise<AllFigures>,
 ): Promise<WhyReport> {
   const [facts, figures] = await Promise.all([collectFacts(sources, searchTerm), askForFigures?.()])
-  const findings = withCertificate(findingsOf(facts), facts, sources)
-  const verdict = findings[0] ?? goneFinding(facts)
-  if (verdict === undefined) throw new NotFoundError(notFoundMessage(sources, searchTerm ?? ''))
+  const alerts = withCertificate(alertsOf(facts), facts, sources)
+  const answer = alerts[0] ?? goneAlert(facts)
+  if (answer === undefined) throw new NotFoundError(notFoundMessage(sources, searchTerm ?? ''))
   return {
     what: searchTerm,
     node: facts.node,
-    verdict: findingReport(verdict),
-    also: findings.slice(1, 1 + FURTHER_FINDINGS_MAX).map(findingReport),
+    answer: alertReport(answer, sources),
+    also: alerts.slice(1, 1 + FURTHER_ALERTS_MAX).map(alert => alertReport(alert, sources)),
     failures: figures && (await import('./failing-requests.ts')).failingRequests(figures, facts),
     evidence: evidenceOf(facts),
     records: facts.records.slice(-RECORDS_MAX).map(record => shortenRecord(record, facts)),
     silent: facts.silent,
+    needsKey: facts.needsKey || undefined,
   }
 }
 
 /**
- * Finds the problems that this node can see without asking members that are well.
- * @returns `warnings`: the sentences that `muster status` prints. `missing`: the servers that their pools should have, but do not have
+ * Finds the alerts without asking members that are well.
+ * @returns `missing`: the servers that their pools should have, but do not have
  */
 export async function quickReport(sources: Sources) {
   const [scaled] = await Promise.all([
@@ -60,27 +60,26 @@ export async function quickReport(sources: Sources) {
     sources.balancer && sources.others.askUnready(),
   ])
   const facts = { ...(await collectFacts(sources, undefined, { isQuick: true })), scaled }
-  const findings = findingsOf(facts).filter(finding => finding.severity !== 'ok' || isWarning(finding))
-  const warnings = findings.filter(finding => isWarning(finding) || DIAGNOSES[finding.code].isNotice)
+  const alerts = alertsOf(facts).filter(alert => isAtLeast('intended', alert))
   const missing = missingServers(makeCases(facts)).flatMap(about =>
     poolsOf(about).map(pool => ({ pool, server: missingServerReport(about) })),
   )
   return {
-    findings: findings.map(findingReport),
-    warnings: warnings.map(sentenceOf),
+    alerts: alerts.map(alert => alertReport(alert, sources)),
     missing,
     scale: scaled.map(scaleReport),
   }
 }
 
 /** Adds the certificate for the search term. A member can have the same name. */
-function withCertificate(findings: Finding[], facts: Facts, { certificates }: Sources): Finding[] {
-  const warning = certificates().find(
+function withCertificate(alerts: Alert[], facts: Facts, { certificates }: Sources): Alert[] {
+  const found = certificates().find(
     ({ name }) => name === facts.searchTerm?.toLowerCase() || name === facts.searchTerm,
   )
-  if (warning === undefined) return findings
-  const finding = makeFinding('certificate', { facts, name: warning.name, warning })
-  return finding.severity === 'ok' ? [...findings, finding] : [finding, ...findings]
+  if (found === undefined) return alerts
+  const alert = fromRaised(found, facts)
+  const others = alerts.filter(({ id }) => id !== alert.id)
+  return alert.level === 'ok' ? [...others, alert] : [alert, ...others]
 }
 
 function missingServerReport({ name, member, service, site }: Case): ServerReport {
@@ -102,30 +101,28 @@ function missingServerReport({ name, member, service, site }: Case): ServerRepor
   }
 }
 
-function findingReport(finding: Finding): FindingReport {
-  const { code, severity, about } = finding
-  return {
-    code,
-    severity,
-    isWarning: isWarning(finding),
-    sentence: sentenceOf(finding),
-    about: about.name,
-  }
+function alertReport(alert: Alert, { sinceOf }: Sources): AlertReport {
+  const { subject, level, id } = alert
+  const sinceMs = level === 'error' ? sinceOf(id) : undefined
+  return { code: codeOf(alert), subject, level, sinceMs, sentence: sentenceOf(alert) }
 }
 
-/** Returns the finding `gone` if only the journal still contains the name. */
-function goneFinding(facts: Facts): Finding | undefined {
+/** Returns the alert `gone` if only the journal still contains the name. */
+function goneAlert(facts: Facts): Alert | undefined {
   if (lastProofOfExistence(facts) === undefined) return undefined
   const name = nameInJournal(facts.searchTerm ?? '', facts.servers)
-  return makeFinding('gone', { facts, name })
+  return makeAlert('gone', { facts, name })
 }
 
 function notFoundMessage(
-  { serf, services, balancer, certificates, overview, containers, warnings }: Sources,
+  { serf, services, balancer, certificates, overview, containers, raised }: Sources,
   searchTerm: string,
 ): string {
-  const untold = warnings().find(({ code }) =>
-    ['containers-untold', 'containers-unseen', 'labels-unused'].includes(code),
+  const untold = raised().find(
+    alert =>
+      alert.code === 'containers-untold' ||
+      alert.code === 'containers-unseen' ||
+      alert.code === 'labels-unused',
   )
   if (untold !== undefined)
     return `${JSON.stringify(searchTerm)} is not known here, but it could be a new container: ${toSentence(untold)}`

@@ -140,7 +140,7 @@ const UNIT: readonly LeftOut[] = [
   row(
     'OnFailure OnSuccess FailureAction SuccessAction',
     'behaviour',
-    'Muster starts no other unit. `finish.command` runs after each end, and `on_harm` when users are hurt',
+    'Muster starts no other unit. `finish.command` runs after each end, and `notify` when users are hurt',
   ),
   row(
     'DefaultDependencies RefuseManual(Start|Stop)',

@@ -78,8 +78,8 @@ const well: HealthReport = {
   colour: '#6d4bb0',
   node: 'lb-1',
   hears: { alive: 8, all: 8 },
-  verdict: { harm: 'none', trouble: 'All is well.', users: '', detail: '6 of 6 servers take traffic.' },
-  problems: [],
+  summary: { status: 'ok', title: 'All is well.', impact: '', detail: '6 of 6 servers take traffic.' },
+  alerts: [],
   addresses: [':80', ':443'],
   balancers: [{ name: 'lb-1' }, { name: 'lb-2' }],
   pools: [pool('web', 3), pool('api', 3)],
@@ -93,10 +93,10 @@ const well: HealthReport = {
 
 const crashing: HealthReport = {
   ...well,
-  verdict: {
-    harm: 'reserve',
-    trouble: 'web-2 keeps crashing.',
-    users: 'Users are not affected.',
+  summary: {
+    status: 'degraded',
+    title: 'web-2 keeps crashing.',
+    impact: 'Users are not affected.',
     detail: `${CRASH} web-1 and web-3 carry its traffic.`,
     sinceMs: NOW_MS - 154_000,
     server: 'web/web-2:3000',
@@ -161,7 +161,7 @@ const PROJECTS =
   'analytics api billing blog calendar careers chat crm docs files forum git grafana help images jobs login mail maps news partners photos search shop status support tickets video wiki www'
 const sites: HealthReport = {
   ...well,
-  verdict: { ...well.verdict, detail: '100 of 100 servers take traffic.' },
+  summary: { ...well.summary, detail: '100 of 100 servers take traffic.' },
   pools: PROJECTS.split(' ').map((project, index) =>
     site(project, index < 2 ? 8 : 2 + (index % 3) + Number(index === 3)),
   ),
@@ -180,10 +180,10 @@ export const REPORTS = {
   crashing,
   hurt: {
     ...crashing,
-    verdict: {
-      harm: 'users',
-      trouble: 'web has no server left.',
-      users: 'Users are waiting.',
+    summary: {
+      status: 'outage',
+      title: 'web has no server left.',
+      impact: 'Users are waiting.',
       detail: `${CRASH} api is not affected.`,
       sinceMs: NOW_MS - 20_000,
     },
@@ -191,12 +191,12 @@ export const REPORTS = {
   },
   troubles: {
     ...crashing,
-    problems: [
+    alerts: [
       {
-        trouble: 'A certificate ends soon.',
+        title: 'A certificate ends soon.',
         sentence: 'the certificate of shop.example ends in 3 days',
       },
-      { trouble: 'api-1 is slow.', sentence: 'api-1 answers slowly', server: 'api/api-1:3000' },
+      { title: 'api-1 is slow.', sentence: 'api-1 answers slowly', server: 'api/api-1:3000' },
     ],
     balancers: [{ name: 'lb-1' }, { name: 'lb-2', problem: 'does not answer' }, { name: 'lb-3' }],
     sinks: ['lb-1', 'web-2'].map((host, index) => ({
@@ -238,10 +238,10 @@ export const REPORTS = {
   sites,
   'sites in trouble': {
     ...sites,
-    verdict: {
-      harm: 'users',
-      trouble: 'shop.example.org answers with errors.',
-      users: '1,204 requests failed.',
+    summary: {
+      status: 'outage',
+      title: 'shop.example.org answers with errors.',
+      impact: '1,204 requests failed.',
       detail: '1 in 10 requests fails now.',
       sinceMs: NOW_MS - 100_000,
     },
@@ -253,7 +253,7 @@ export const REPORTS = {
           site('wiki', 2, { 1: stopped, 2: stopped }),
         ].find(({ name }) => name === usual.name) ?? usual,
     ),
-    problems: [{ trouble: 'vault is refused.', sentence: 'vault is refused', isRefusal: true }],
+    alerts: [{ title: 'vault is refused.', sentence: 'vault is refused', isRefusal: true }],
     refusals: [
       {
         container: { name: 'vault', host: 'host-2', notes: [] },
@@ -300,10 +300,10 @@ export const REPORTS = {
     name: undefined,
     colour: undefined,
     hears: { alive: 1, all: 1 },
-    verdict: {
-      harm: 'reserve',
-      trouble: 'web has no server yet.',
-      users: 'No requests come.',
+    summary: {
+      status: 'degraded',
+      title: 'web has no server yet.',
+      impact: 'No requests come.',
       detail: '',
     },
     balancers: [{ name: 'lb-1' }],
@@ -316,8 +316,8 @@ export const REPORTS = {
     name: bad,
     colour: bad,
     node: bad,
-    verdict: { ...crashing.verdict, trouble: bad, detail: bad },
-    problems: Array.from({ length: 20 }, (_, index) => ({ trouble: bad, sentence: index + bad })),
+    summary: { ...crashing.summary, title: bad, detail: bad },
+    alerts: Array.from({ length: 20 }, (_, index) => ({ title: bad, sentence: index + bad })),
     next: { advice: bad, command: bad },
     addresses: [bad, ':1', ':2'],
     sharedAddresses: [

@@ -177,7 +177,7 @@ export class ScriptedAgent implements AsyncDisposable {
   #figures(range: Range, pool: string | null): FigureHistory {
     const [count, stepMs] = STEPS[range]
     const coverage = this.#coverage(range)
-    const { sinceMs = 0 } = this.#report.verdict
+    const { sinceMs = 0 } = this.#report.summary
     const points = Array.from({ length: count }, (_, index) => coverage.fromMs + index * stepMs)
       .filter(atMs => atMs < GAP.fromMs || atMs >= GAP.untilMs)
       .map(atMs => {
@@ -224,7 +224,7 @@ function isErring({ note }: ReportServer): boolean {
 }
 
 /** Each server that is ready gets a share. Requests wait if users are harmed, and none fails. */
-function sampleOf({ pools, verdict }: HealthReport, atMs: number): TrafficSample {
+function sampleOf({ pools, summary }: HealthReport, atMs: number): TrafficSample {
   const rate = 60 + 5 * Math.sin(atMs / 400_000) + 3 * Math.sin(atMs / 7_000) * Math.sin(atMs / 17_000)
   const figures = (servers: readonly ReportServer[]): Figures => {
     const rateOf = (some: readonly ReportServer[]) =>
@@ -242,7 +242,7 @@ function sampleOf({ pools, verdict }: HealthReport, atMs: number): TrafficSample
   const total = figures(all)
   return {
     atMs,
-    total: { ...total, waiting: verdict.harm === 'users' && total.failed === 0 ? 893 : 0 },
+    total: { ...total, waiting: summary.status === 'outage' && total.failed === 0 ? 893 : 0 },
     pools: Object.fromEntries(pools.map(({ name, servers }) => [name, figures(servers)])),
     servers: Object.fromEntries(all.map(server => [server.id, figures([server])])),
     balancers: { 'lb-1': total.requests, 'lb-2': 0 },

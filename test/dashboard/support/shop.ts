@@ -13,7 +13,7 @@ import {
   untilReady,
 } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import { apiRequest, type Verdict } from '../../../src/api/index.ts'
+import { apiRequest, type Summary } from '../../../src/api/index.ts'
 
 export const SERVERS = ['web-1', 'web-2', 'web-3'] as const
 export type ServerName = (typeof SERVERS)[number]
@@ -65,8 +65,8 @@ export class Shop implements AsyncDisposable {
     return (await this.agents[server].status()).services[0]?.pid as number
   }
 
-  async verdict(): Promise<Verdict> {
-    return (await apiRequest(this.lb.socket, 'GET /v1/report')).report.verdict
+  async summary(): Promise<Summary> {
+    return (await apiRequest(this.lb.socket, 'GET /v1/report')).report.summary
   }
 
   /** Opens the link that `muster dashboard` prints. */
@@ -121,7 +121,7 @@ export class Shop implements AsyncDisposable {
     }
     await untilReady(this.lb, SERVERS)
     await eventually(
-      () => this.verdict(),
+      () => this.summary(),
       ({ detail }) => detail.includes('3 of 3') || config !== undefined,
     )
     this.load = loadOn(tier, { timeoutMs: 40_000 })

@@ -1,20 +1,20 @@
-/** Twenty kinds of trouble, and what the headline must say of each. */
+/** Twenty kinds of trouble, and what the summary must say of each. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
 import { loadOn } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import type { Harm } from '../../../src/api/index.ts'
+import type { Status } from '../../../src/api/index.ts'
 import { type Shop, type ShopOptions, type ServerName, SERVERS } from './shop.ts'
 
 export interface Trouble extends ShopOptions {
   /** Starts the trouble. */
   readonly cause: (shop: Shop) => Promise<unknown> | void
-  readonly headline: RegExp
+  readonly summary: RegExp
   readonly detail?: RegExp
-  /** Absent: `reserve`, or `users` if enough requests have failed. */
-  readonly harm?: Harm
+  /** Absent: `degraded`, or `outage` if enough requests have failed. */
+  readonly status?: Status
   /** The step that the page advises. */
   readonly next?: RegExp
   /** Checks an effect on users that the ring's own load cannot see. @returns the result in words */
@@ -57,74 +57,74 @@ async function confirmExpiry({ tier, hosts }: Shop): Promise<string> {
 export const TROUBLES: Readonly<Record<string, Trouble>> = {
   'process killed': {
     cause: shop => signal(shop, 'KILL'),
-    headline: /web-2 crashed\./,
+    summary: /web-2 crashed\./,
     detail: /SIGKILL/,
     isShort: true,
   },
   'crash loop': {
     cause: fault('crash'),
-    headline: /web-2 keeps crashing\./,
+    summary: /web-2 keeps crashing\./,
     detail: /ECONNREFUSED 10\.0\.0\.31:5432.*web-1 and web-3 carry/,
     next: /muster logs web --everywhere$/,
   },
   'out of memory': {
     cause: fault('out-of-memory'),
-    headline: /web-2 (crashed|keeps crashing)\./,
+    summary: /web-2 (crashed|keeps crashing)\./,
     detail: /out of memory/,
   },
   frozen: {
     cause: shop => signal(shop, 'STOP'),
-    headline: /web-2 is frozen\./,
+    summary: /web-2 is frozen\./,
     next: /on web-2\. kill -CONT \d+$/,
   },
   slow: {
     cause: fault('slow'),
-    headline: /web-2 is slow\. No request fails, but some are slow\./,
+    summary: /web-2 is slow\. No request fails, but some are slow\./,
     detail: /only (half|a quarter) of/,
   },
   'wrong port': {
     cause: startWith('wrong-port'),
-    headline: /web-2 listens on the wrong port\./,
+    summary: /web-2 listens on the wrong port\./,
     detail: /3001/,
   },
-  'never ready': { cause: startWith('never-ready'), headline: /web-2 is not ready\./ },
+  'never ready': { cause: startWith('never-ready'), summary: /web-2 is not ready\./ },
   'check fails': {
     cause: fault('check-fails'),
-    headline: /web-2 fails the health check\./,
+    summary: /web-2 fails the health check\./,
     detail: /500/,
   },
   'application answers 500': {
     cause: fault('errors', SERVERS),
-    headline: /requests failed\. web-1, web-2 and web-3 answer with errors\./,
+    summary: /requests failed\. web-1, web-2 and web-3 answer with errors\./,
     detail: /^All requests fail now\./,
-    harm: 'users',
+    status: 'outage',
   },
   'host cut off': {
     cause: shop => shop.hosts.cutLink(3),
-    headline: /web-2 does not answer\./,
+    summary: /web-2 does not answer\./,
   },
   'agent killed': {
     cause: shop => shop.tier.signal('web-2', 'KILL'),
-    headline: /The agent of web-2 does not answer\./,
+    summary: /The agent of web-2 does not answer\./,
   },
   'HAProxy killed': {
     cause: async shop =>
       shop.tier.signal((await shop.lb.status()).balancer?.haproxy.pid as number, 'KILL'),
-    headline: /No request gets through\. HAProxy on lb is down\./,
+    summary: /No request gets through\. HAProxy on lb is down\./,
     isShort: true,
-    harm: 'users',
+    status: 'outage',
   },
   'pool empty': {
     cause: fault('crash', SERVERS),
-    headline: /Users are waiting\..* Pool web has no server\./,
+    summary: /Users are waiting\..* Pool web has no server\./,
     detail: /ECONNREFUSED/,
-    harm: 'users',
+    status: 'outage',
   },
   'queue full': {
     pool: { max_connections: 1, timeouts: { queue: '1s' } },
     cause: fault('slow', SERVERS),
-    headline: /requests failed\. Pool web is overloaded\./,
-    harm: 'users',
+    summary: /requests failed\. Pool web is overloaded\./,
+    status: 'outage',
   },
   'disk full': {
     hasSmallDisk: true,
@@ -142,22 +142,22 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
           `x=${String(i).repeat(400)}`,
         )
     },
-    headline: /The disk of lb is full or read-only\./,
+    summary: /The disk of lb is full or read-only\./,
   },
   drained: {
     cause: shop => drain(shop, 'web-2', '--reason', 'new disk'),
-    headline: /^All is well\.$/,
+    summary: /^All is well\.$/,
     detail: /web-2 is drained on purpose/,
-    harm: 'none',
+    status: 'ok',
   },
   'last server drained': {
     cause: async shop => {
       for (const server of SERVERS) await drain(shop, server, '--force', '--reason', 'a test')
     },
-    headline: /Users get no answer\..* Pool web has no server\./, // requests do not wait for a planned stop
+    summary: /Users get no answer\..* Pool web has no server\./, // requests do not wait for a planned stop
     detail: /drained by/,
     next: /muster drain --undo web-\d$/,
-    harm: 'users',
+    status: 'outage',
   },
   'certificate expired': {
     cause: async ({ tier, lb, hosts }) => {
@@ -179,16 +179,16 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
       writeFileSync(file, JSON.stringify(config))
       await tier.ask(lb, 'apply').catch(() => undefined) // it warns
     },
-    headline: /Browsers refuse to connect\. The certificate old\.pem has expired\./,
+    summary: /Browsers refuse to connect\. The certificate old\.pem has expired\./,
     confirm: confirmExpiry,
-    harm: 'users',
+    status: 'outage',
   },
   'ring split': {
     cause: shop => Promise.all([3, 4].map(host => shop.hosts.cutLink(host, ['gossip']))),
-    headline: /The agents of web-2 and web-3 do not answer\./,
+    summary: /The agents of web-2 and web-3 do not answer\./,
   },
   'this agent alone': {
     cause: shop => shop.hosts.cutLink(1, ['gossip']),
-    headline: /lb hears no other host\./,
+    summary: /lb hears no other host\./,
   },
 }

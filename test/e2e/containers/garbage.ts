@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { Tier } from '../../../lab/harness/tier.ts'
+import { sentencesIn, Tier } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
 
 interface Garbage {
@@ -46,7 +46,7 @@ test('an engine that answers garbage gives a sentence, and the agent goes on', a
   await untilStatus(/its answer to \/version is not that of Docker's API/)
   await eventually(
     () => agent.status(),
-    ({ warnings }) => String(warnings).includes('its answer to /version'),
+    status => String(sentencesIn(status)).includes('its answer to /version'),
   )
   garbage = { path: /containers\/json|events/, body: '[null]\n' }
   await untilStatus(/its answer to \/containers\/json is not/)

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
-import { Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
+import { sentencesIn, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
 import { apiRequest } from '../../../src/api/index.ts'
 
@@ -40,7 +40,7 @@ const untilPage = (tier: Pick<Tier, 'site'>, host: string, page: string) =>
 
 const untilWarnings = (agent: TierAgent, ...wanted: RegExp[]) =>
   eventually(
-    async () => (await agent.status()).warnings ?? [],
+    async () => sentencesIn(await agent.status()),
     warnings => wanted.every(pattern => warnings.some(warning => pattern.test(warning))),
   )
 
@@ -56,7 +56,7 @@ test('a container gets requests as its labels say, until it stops', async () => 
   run('published', `-l muster.pool=web -l muster.prot=80 -p ${tier.ip(1)}:3456:80`)
   await untilReady(balancer, ['inside', 'lb'])
   await eventually(
-    async () => (await balancer.status()).warnings?.join(),
+    async () => sentencesIn(await balancer.status()).join(),
     warnings =>
       warnings === 'container published: muster.prot: is not known; did you mean "muster.port"?',
   )
@@ -207,7 +207,7 @@ function twoBalancers(tier: Tier, more: object = {}) {
 }
 
 const whyOf = async ({ socket }: TierAgent, what: string) =>
-  (await apiRequest(socket, 'GET /v1/why', { what })).verdict.sentence
+  (await apiRequest(socket, 'GET /v1/why', { what })).answer.sentence
 
 test('each balancer says why a container gets no requests, and gives its name to no other site', {
   tags: ['long'],
@@ -270,7 +270,9 @@ test('each balancer says why a container gets no requests, and gives its name to
     expect(await whyOf(agent, 'https://Vault.test/login')).toMatch(/^container vault on lb/)
     expect(await whyOf(agent, 'wait')).toMatch(/^slow /)
     const status = await agent.status()
-    expect(status.warnings?.filter(warning => /vault|unknown pool|site_/.test(warning))).toHaveLength(1)
+    expect(
+      sentencesIn(status).filter(warning => /vault|unknown pool|site_/.test(warning)),
+    ).toHaveLength(1)
   }
   const { pools, refusals = [] } = (await apiRequest(far.socket, 'GET /v1/report', {})).report
   const serversOf = (title: string) => pools.find(pool => pool.title === title)?.servers
@@ -318,10 +320,10 @@ test('a default pool without servers answers 404, weights count on a quiet site,
   for (const agent of [lb, far])
     await eventually(
       async () => [
-        (await agent.status()).warnings,
-        (await apiRequest(agent.socket, 'GET /v1/harm')).verdict?.harm,
+        sentencesIn(await agent.status()),
+        (await apiRequest(agent.socket, 'GET /v1/summary')).summary?.status,
       ],
-      found => JSON.stringify(found) === '[[],"none"]',
+      found => JSON.stringify(found) === '[[],"ok"]',
     )
   docker.docker('stop -t 1 many')
   await eventually(

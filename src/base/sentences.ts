@@ -1,0 +1,104 @@
+/**
+ * Puts values into sentences. A value can come from another agent or program, so it can be missing,
+ * or have another type than the compiler knows. No function here throws because of that.
+ */
+import { formatAge, formatBytes, formatCount, shorten } from './format.ts'
+
+/** A value in a sentence. A list becomes `a, b and c`. */
+export type Field = string | number | readonly (string | number)[] | undefined
+
+/** Stands for a value that a sentence needs, but does not have. */
+export const MISSING = '(unknown)'
+
+/** Matches the alerts at the end of HAProxy's output, which only say that there were errors. */
+const ALERT_SUMMARY = /: (Fatal errors|Error\(s\)) found in configuration/
+/** These characters control a terminal, begin a new line, or turn the direction of the text. */
+const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
+const NAMES_MAX = 5
+const LINE_LENGTH_MAX = 300
+const FIELD_LENGTH_MAX = 2_000
+const SENTENCE_LENGTH_MAX = 4_000
+
+/** A tag for template literals. The result is one printable line, whatever the fields contain. */
+export function say(parts: TemplateStringsArray, ...fields: readonly Field[]): string {
+  return join(
+    parts,
+    fields.map(field => textOf(field) ?? MISSING),
+  )
+}
+
+/** Like `say`, for a part that can be left out. The result is empty if a field is missing or empty. */
+export function ifKnown(parts: TemplateStringsArray, ...fields: readonly Field[]): string {
+  const texts = fields.map(textOf)
+  return texts.every(Boolean) ? join(parts, texts) : ''
+}
+
+/** Formats a duration, such as `42 s`. */
+export function age(ms: number | undefined): string | undefined {
+  return isNumber(ms) ? formatAge(ms) : undefined
+}
+
+/** Formats a number with its noun: `1 server`, `2 servers`. */
+export function count(number: number | undefined, noun: string): string | undefined {
+  return isNumber(number) ? formatCount(number, noun) : undefined
+}
+
+/** Formats a number of bytes, such as `3 MiB`. @returns undefined for 0, which stands for a size that is not known */
+export function size(bytes: number | undefined): string | undefined {
+  return isNumber(bytes) && bytes > 0 ? formatBytes(bytes) : undefined
+}
+
+/** Formats a time in ISO 8601 as `2026-11-21 12:00:00 UTC`. */
+export function utc(time: string | undefined): string | undefined {
+  if (typeof time !== 'string' || time === '') return undefined
+  return `${time.slice(0, 19).replace('T', ' ')} UTC`
+}
+
+/** Formats a part of the whole, such as `half`. */
+export function share(part: number | undefined): Field {
+  if (part === 0.5) return 'half'
+  return part === 0.25 ? 'a quarter' : part
+}
+
+/** Makes `a, b and c` from three names, and `a, b, c, d and 7 more` from a long list. */
+export function joinNames(names: readonly string[]): string {
+  if (names.length <= 1) return names[0] ?? ''
+  const first = names.slice(0, Math.min(names.length, NAMES_MAX) - 1)
+  const last = names.length > NAMES_MAX ? `${names.length - first.length} more` : names.at(-1)
+  return `${first.join(', ')} and ${last}`
+}
+
+function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[]): string {
+  return shorten(String.raw({ raw: parts }, ...texts), SENTENCE_LENGTH_MAX)
+}
+
+/** @returns undefined for an empty list, and for all that is not a `Field` */
+function textOf(field: unknown): string | undefined {
+  if (!Array.isArray(field)) return valueText(field)
+  if (field.length === 0) return undefined
+  return joinNames(field.map(item => valueText(item) ?? MISSING))
+}
+
+function valueText(value: unknown): string | undefined {
+  if (typeof value !== 'string') return isNumber(value) ? String(value) : undefined
+  const line = shorten(mainLine(value), FIELD_LENGTH_MAX)
+  return line.replace(UNPRINTABLE, character => (/\s/.test(character) ? ' ' : '\ufffd'))
+}
+
+/**
+ * Returns HAProxy's first alert with a cause, or else the first line of the text. A long line is cut
+ * in the middle: it begins with the place of the error, and can end with the wrong word.
+ */
+function mainLine(text: string): string {
+  if (!text.includes('\n')) return text
+  const lines = text.split('\n')
+  const alerts = lines.filter(line => line.includes('[ALERT]'))
+  const alert = alerts.find(line => !ALERT_SUMMARY.test(line)) ?? alerts[0]
+  const line = alert?.replace(/^.*?\[ALERT\]\s*\(\d+\)\s*:\s*/, '').trim() ?? lines[0] ?? ''
+  const half = LINE_LENGTH_MAX / 2
+  return line.length > LINE_LENGTH_MAX ? `${line.slice(0, half)} … ${line.slice(-half)}` : line
+}
+
+function isNumber(value: unknown): value is number {
+  return Number.isFinite(value)
+}

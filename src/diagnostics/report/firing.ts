@@ -1,0 +1,143 @@
+/** Follows the errors of a balancer over time, and finds those that explain what has happened to requests. */
+import { type Alert, causeOf, reportedIn } from '../alerts/alert.ts'
+import { groupByTitle, titleText } from '../alerts/groups.ts'
+import { inhibitedIn, isBlinding } from '../alerts/inhibition.ts'
+import type { Code } from '../alerts/types/table.ts'
+
+export interface FiringAlert extends Alert {
+  /** The wall clock time since which its subject has had an error. */
+  readonly sinceMs: number
+  readonly isInhibited: boolean
+}
+
+/** Errors with the same title. The summary names one group. */
+export interface AlertGroup {
+  readonly alerts: readonly [FiringAlert, ...FiringAlert[]]
+  /** The code of the first alert. */
+  readonly code: Code
+  readonly isSymptom: boolean
+  /** The title in both tenses, and the line below it. */
+  readonly present: string
+  readonly past: string
+  readonly detail: string
+  readonly sinceMs: number
+  /** One for each subject. A key stays the same while its subject has any error, and never comes again. */
+  readonly keys: readonly string[]
+}
+
+/** A server that left the traffic this long before the first failed request is not its cause. */
+const CAUSE_AGE_MS_MAX = 15_000
+/** These errors of a server can hurt requests again and again. */
+const RECURRING: readonly Code[] = [
+  'errors',
+  'outlier',
+  'pool-silent',
+  'crashed',
+  'crash-loop',
+  'flapping',
+  'slow',
+]
+
+export class Firing {
+  #alerts: readonly FiringAlert[] = []
+  /** The errors that this balancer has found, or has from a host. Other balancers judge their own. */
+  #own: readonly FiringAlert[] = []
+  /** By the id of an alert. */
+  #sinceMs = new Map<string, number>()
+
+  /** All errors, the most important first. */
+  get alerts(): readonly FiringAlert[] {
+    return this.#alerts
+  }
+
+  /** The errors without those that other balancers report. */
+  get own(): readonly FiringAlert[] {
+    return this.#own
+  }
+
+  /** @param alerts all that hold now. @param balancers the names of the alive balancers */
+  update(atMs: number, alerts: readonly Alert[], balancers: readonly string[]): void {
+    const errors = alerts.filter(({ level }) => level === 'error')
+    const inhibited = inhibitedIn(errors)
+    this.#alerts = errors.map(alert => ({
+      ...alert,
+      sinceMs: this.#sinceMs.get(alert.id) ?? atMs,
+      isInhibited: inhibited.has(alert) || reportedIn(alert)?.isInhibited === true,
+    }))
+    this.#own = this.#alerts.filter(alert => !balancers.includes(reportedIn(alert)?.node ?? ''))
+    this.#sinceMs = new Map(this.#alerts.map(({ id, sinceMs }) => [id, sinceMs]))
+  }
+
+  /** Groups the errors that are not inhibited. */
+  groupsOf(alerts: readonly FiringAlert[]): AlertGroup[] {
+    return this.#group(alerts.filter(({ isInhibited }) => !isInhibited))
+  }
+
+  sinceOf(id: string): number | undefined {
+    return this.#sinceMs.get(id)
+  }
+
+  /** True while the error with this key of a group goes on. */
+  holds(key: string): boolean {
+    return this.#keyOf(key.slice(key.indexOf(' ') + 1)) === key
+  }
+
+  /**
+   * Lists the groups that can explain the requests of each pool, the likeliest first. Pools with the same
+   * error get the same words.
+   * @param hurt maps a pool to the time since which its requests are hurt
+   */
+  ofPools(hurt: ReadonlyMap<string, number>): Map<string, AlertGroup[]> {
+    const explains = (alert: FiringAlert, pool: string) => {
+      if (isBlinding(alert)) return alert.code !== 'haproxy-down' || !alert.isInhibited
+      if (!alert.pools.includes(pool)) return false
+      if (alert.type.topic === 'pool' || alert.type.topic === 'replicas') return true
+      return alert.sinceMs >= (hurt.get(pool) ?? 0) - CAUSE_AGE_MS_MAX || RECURRING.includes(alert.code)
+    }
+    const pools = [...hurt.keys()]
+    const groups = this.#group(this.#own.filter(alert => pools.some(pool => explains(alert, pool))))
+    const sorted = groups.toSorted((a, b) => rankOf(a) - rankOf(b))
+    const isOf = (pool: string) => (group: AlertGroup) =>
+      group.alerts.some(alert => explains(alert, pool))
+    return new Map(pools.map(pool => [pool, sorted.filter(isOf(pool))]))
+  }
+
+  /** Makes a group of an error that has ended before anybody looked. */
+  assume(alert: Alert, atMs: number): AlertGroup {
+    const [group] = this.#group([{ ...alert, sinceMs: atMs, isInhibited: false }]) as [AlertGroup]
+    return { ...group, detail: '', keys: [`${atMs} ${alert.id}`] }
+  }
+
+  #group(all: readonly FiringAlert[]): AlertGroup[] {
+    return groupByTitle(all).map(alerts => {
+      const [first] = alerts
+      const subjects = first.root === undefined ? alerts : [...alerts, first.root]
+      return {
+        alerts,
+        code: first.code,
+        isSymptom: first.type.isSymptom === true,
+        present: titleText(alerts, 'present'),
+        past: titleText(alerts, 'past'),
+        detail: causeOf(first),
+        sinceMs: Math.min(...alerts.map(({ sinceMs }) => sinceMs)),
+        keys: subjects.flatMap(({ id }) => this.#keyOf(id) ?? []),
+      }
+    })
+  }
+
+  #keyOf(id: string): string | undefined {
+    return this.#sinceMs.has(id) ? `${this.#sinceMs.get(id)} ${id}` : undefined
+  }
+}
+
+/** True if both groups have a common subject, even if their words have changed. */
+export function overlap(a: AlertGroup | undefined, b: AlertGroup | undefined): boolean {
+  return a !== undefined && b !== undefined && a.keys.some(key => b.keys.includes(key))
+}
+
+function rankOf(group: AlertGroup): number {
+  if (isBlinding(group)) return 0
+  if (group.code === 'pool-empty') return 1
+  if (group.code === 'errors') return 2
+  return group.isSymptom ? 4 : 3
+}

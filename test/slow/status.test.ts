@@ -1,0 +1,127 @@
+/** Situations in which the summary was once false, with two real balancers under load. The pauses belong to the situations. */
+import { expect, test } from 'vitest'
+import type { Machine } from '../../lab/harness/machine-tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { BACKUP } from '../../lab/soak/verdict/compare.ts'
+import { Site } from '../../lab/soak/verdict/site.ts'
+import { apiRequest, summaryLine, type Summary } from '../../src/api/index.ts'
+import { sleep, systemClock } from '../../src/base/index.ts'
+
+const PATIENCE_MS = 60_000
+const SERVERS = ['web-1', 'web-2', 'web-3']
+
+const pause = (seconds: number) => sleep(systemClock, seconds * 1_000)
+const balancersOf = (site: Site) => site.tier.balancers as [Machine, Machine]
+const textOf = (summary: Summary | undefined) =>
+  summary === undefined ? '' : `${summary.status}: ${summaryLine(summary)} ${summary.detail}`
+
+const untilSaid = (site: Site, balancer: Machine, words: RegExp) =>
+  eventually(
+    async () => textOf(await site.summaryOn(balancer)),
+    text => words.test(text),
+    200,
+    PATIENCE_MS,
+  )
+
+/** Returns all that the balancers say in this time, a line for each summary. */
+async function saidIn(site: Site, seconds: number, balancers = site.tier.balancers): Promise<string> {
+  const lines = new Set<string>()
+  for (let second = 0; second < seconds; second++, await pause(1))
+    for (const balancer of balancers) lines.add(textOf(await site.summaryOn(balancer)))
+  return [...lines].join('\n')
+}
+
+async function killServers(site: Site): Promise<void> {
+  for (const server of site.tier.servers) await site.tier.kill(server, 'agent')
+  for (const server of site.tier.servers) await site.signalApps(server, 'KILL')
+}
+
+test('a time without an agent is not known, and its old counters raise no trouble', async () => {
+  await using site = await Site.open()
+  const [lb1, lb2] = balancersOf(site)
+  await pause(5)
+  const bringBack = await site.stopAgent(lb2, 'KILL')
+  for (const server of SERVERS) site.setFault(server, 'errors')
+  await pause(10)
+  const duringMs = Date.now()
+  await pause(10)
+  for (const server of SERVERS) site.setFault(server, '')
+  await pause(16)
+  await bringBack()
+  const afterStart = await saidIn(site, 6)
+
+  expect(textOf(await site.historyOn(lb2, duringMs))).toMatch(
+    /^unknown: Not known: the agent of lb-2 did not run from/,
+  )
+  expect(afterStart).not.toMatch(/answers? with errors/)
+  await untilSaid(
+    site,
+    lb1,
+    /At least [\d,]+ requests for web failed in \d+ s, with status 502.*lacks requests of lb-2/,
+  )
+})
+
+test('visitors who get the backup server are harmed, and no balancer calls itself cut off', async () => {
+  await using site = await Site.open()
+  await killServers(site)
+  const said = await saidIn(site, 30)
+
+  expect(site.requests.findLast(({ pool }) => pool === 'web')?.server).toBe(BACKUP)
+  expect.soft(said).not.toContain('cut off')
+  // The blog has no backup server, so its visitors are worse off.
+  const [lb1] = balancersOf(site)
+  await site.stopLoads('blog')
+  await untilSaid(
+    site,
+    lb1,
+    /^outage: Visitors get the backup server fallback\. All 3 servers of web are out/,
+  )
+  expect(site.messages().at(-1)?.status).toBe('outage')
+})
+
+test('a balancer whose link is down does not blame the servers', async () => {
+  await using site = await Site.open()
+  const [lb1, lb2] = balancersOf(site)
+  await site.tier.machines.network.cutLink(lb1.host)
+  const said = await saidIn(site, 25, [lb1])
+
+  expect(said).not.toMatch(/web-\d.* do(es)? not answer/)
+  expect(said).toMatch(/^users: .*lb-1 (is cut off|has no link)/m)
+  expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
+})
+
+test('the end of a load test is a change, and no harm', async () => {
+  await using site = await Site.open()
+  const [lb1] = balancersOf(site)
+  await pause(69)
+  await site.stopLoads()
+
+  expect(await saidIn(site, 20)).not.toMatch(/^(outage|degraded)/m)
+  expect(site.messages()).toEqual([])
+  const { report } = await apiRequest(lb1.agent.socket, 'GET /v1/report', {})
+  expect(report.changes.map(({ what }) => what)).toContain('The traffic has ended')
+})
+
+test('a drained host that is switched off raises no alarm, and stays in its pool', async () => {
+  await using site = await Site.open()
+  const [lb1] = balancersOf(site)
+  await site.tier.askOn(lb1, 'drain', 'web-3', '--reason', 'moving racks')
+  await site.tier.cutPower(site.tier.servers[2] as Machine)
+
+  expect(await saidIn(site, 30)).not.toMatch(/^(outage|degraded)/m)
+  expect(site.messages()).toEqual([])
+  expect(await site.tier.askOn(lb1, 'status')).toMatch(/web-3 .*drained.*moving racks.*is off/)
+})
+
+test('the cause of an empty pool is the server that has left it last', async () => {
+  await using site = await Site.open()
+  await site.stopLoads('blog')
+  site.setFault(BACKUP, 'is-sick')
+  for (const server of site.tier.servers) {
+    await site.tier.kill(server, 'agent', 'TERM')
+    await pause(8)
+  }
+
+  for (const balancer of site.tier.balancers)
+    expect(await untilSaid(site, balancer, /^users: .*web-\d/)).toMatch(/^[^\d]*(\d+ req[^\d]*)*web-3/)
+})
