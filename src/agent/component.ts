@@ -11,7 +11,7 @@ export interface Component {
   /** The handlers of some routes of the HTTP API. `api/routes.ts` lists the routes. */
   readonly api?: Partial<Handlers>
   /** Returns the problems for `status`, `doctor` and the dashboard. */
-  warnings?(): readonly RaisedAlert[]
+  alerts?(): readonly RaisedAlert[]
   /**
    * Runs before the services are drained and this node leaves the ring. Can be called twice.
    * @param patience aborted when the part must not wait any longer, perhaps from the beginning
@@ -49,8 +49,8 @@ export class Components {
     return this.#backend
   }
 
-  warnings(): RaisedAlert[] {
-    return this.#all.flatMap(component => component.warnings?.() ?? [])
+  alerts(): RaisedAlert[] {
+    return this.#all.flatMap(component => component.alerts?.() ?? [])
   }
 
   prepareToLeave(patience: AbortSignal): Promise<void> {

@@ -1,9 +1,4 @@
-import {
-  type AgentStatus,
-  type BalancerReport,
-  type ServerReport,
-  type ServiceReport,
-} from '../api/index.ts'
+import type { AgentStatus, BalancerReport, ServerReport, ServiceReport } from '../api/index.ts'
 import { formatAddress, VERSION } from '../base/index.ts'
 import { memberOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
@@ -12,8 +7,13 @@ import type { Balancing } from './balancer/balancing.ts'
 import { haproxyProcessOf } from './balancer/haproxy-process.ts'
 import { readOpenRequests } from './balancer/open-requests.ts'
 import { certificateReport } from './certificates/report.ts'
-import { toSentence } from '../messages/index.ts'
-import { quickReport, recentFailureOf, replacementOf, type Sources } from '../diagnostics/index.ts'
+import {
+  quickReport,
+  recentFailureOf,
+  replacementOf,
+  type Sources,
+  toSentence,
+} from '../diagnostics/index.ts'
 
 interface StatusDeps {
   readonly node: string

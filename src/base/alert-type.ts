@@ -95,6 +95,12 @@ export const UNWRITABLE_DISK = {
   balancerNote: 'cannot write',
 } as const
 
+/** The shared part of all alerts about one pool. */
+export const OF_POOL = {
+  topic: 'pool',
+  subject: ({ pool }: { readonly pool: string }) => pool,
+} as const
+
 /** True if an alert has this level, or a higher one. */
 export function isAtLeast(min: Level, { level }: { readonly level: Level }): boolean {
   return LEVELS.indexOf(level) >= LEVELS.indexOf(min)

@@ -21,6 +21,7 @@ export {
   type Level,
   LEVELS,
   NO_ANSWER,
+  OF_POOL,
   ofPool,
   type ProvenImpact,
   shell,
@@ -54,6 +55,7 @@ export { poll } from './poll.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
 export { DOWN_AFTER_MS, HOST_REPLICAS_MAX, REPLICAS_MAX } from './replica-limits.ts'
 export { age, count, ifKnown, joinNames, MISSING, say, share, size, utc } from './sentences.ts'
+export { sentenceMaker, type Sentences } from './sentence-maker.ts'
 export { Scope } from './scope.ts'
 export {
   hideSecrets,

@@ -9,7 +9,7 @@ import {
 import { Keyring } from '../memberlist/index.ts'
 import { type Engine, type Serf, type SerfConfig, startRemoteSerf, startSerf } from '../serf/index.ts'
 import { type AgentConfig, ownAddressesText } from '../config/index.ts'
-import { toSentence, type Warning } from '../messages/index.ts'
+import { type ClusterAlert, toSentence } from './sentences.ts'
 
 /** This host does not have the address of `cluster.bind`. Gossip was not started. */
 class AddressGoneError extends MusterError {
@@ -43,7 +43,7 @@ export async function startEngine(
   const { engine, rpc, rpc_auth: authKey } = config.cluster
   // With the engine `serf`, `rpc` is never false, but the compiler does not know that.
   if (engine === 'muster' || rpc === false) {
-    for (const warning of keyWarnings(config)) deps.log.warn({}, toSentence(warning))
+    for (const alert of keyAlerts(config)) deps.log.warn({}, toSentence(alert))
     const serfConfig = serfConfigOf(config, tags)
     const starting = startSerf(serfConfig, deps, signal).catch((failure: unknown) => {
       const isGone = failure instanceof Error && hasCode(failure.cause, 'EADDRNOTAVAIL')
@@ -60,7 +60,7 @@ export async function startEngine(
 }
 
 /** Says that strangers can join. A real Serf agent has its own key, which this agent does not know. */
-export function keyWarnings({ cluster: { engine, keys, bind } }: AgentConfig): Warning[] {
+export function keyAlerts({ cluster: { engine, keys, bind } }: AgentConfig): ClusterAlert[] {
   const isOpen = engine === 'muster' && keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []
 }

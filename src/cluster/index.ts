@@ -3,7 +3,7 @@
  * other agents, and keeps the state that all hosts share. No other module knows how a tag is written.
  */
 export { TagsFile } from './drivers/tags-file.ts'
-export { keyWarnings, startEngine } from './engine.ts'
+export { keyAlerts, startEngine } from './engine.ts'
 export { followAddress } from './joining/follow-address.ts'
 export { pingBalancers } from './joining/ping-balancers.ts'
 export { joinEarly, startJoining, untilStarted } from './joining/start-joining.ts'

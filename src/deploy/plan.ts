@@ -1,6 +1,6 @@
 import { type AgentStatus, NotFoundError, type RequestOf } from '../api/index.ts'
+import { joinNames } from '../base/index.ts'
 import { isBalancer, poolsIn, sharesIn } from '../cluster/index.ts'
-import { joinNames } from '../messages/index.ts'
 import { type Share, spreadOf } from '../placement/index.ts'
 import { nextDeployNumber } from '../scheduler/index.ts'
 import type { Hosts, Member } from './hosts.ts'

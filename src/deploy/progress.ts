@@ -1,7 +1,6 @@
 /** Tells the balancers how far a deploy is. People see it there, and can stop it. */
 import { setMaxListeners } from 'node:events'
-import { type Clock, type Log, messageOf, sleep } from '../base/index.ts'
-import { joinNames } from '../messages/index.ts'
+import { type Clock, joinNames, type Log, messageOf, sleep } from '../base/index.ts'
 import { skipsRelease } from './client.ts'
 import type { Hosts } from './hosts.ts'
 import type { DeployState } from './record.ts'

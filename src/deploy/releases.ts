@@ -2,8 +2,8 @@ import { NotFoundError, RefusedError, type ReleaseReport, type RequestOf } from 
 import type { Random } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { ReleaseEnd, ReleaseRun, ServiceSpec, Supervisor } from '../supervisor/index.ts'
-import { toSentence } from '../messages/index.ts'
 import { withCurrentEnvFiles } from './env-files.ts'
+import { toSentence } from './sentences.ts'
 
 export interface ReleasesDeps {
   readonly node: string

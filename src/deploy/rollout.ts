@@ -1,10 +1,11 @@
 import type { RolloutReport, TrafficReport } from '../api/index.ts'
 import type { Clock } from '../base/index.ts'
+import type { DrainAlert } from '../drain/sentences.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
 import { type DrainCourse, POOL_CALL } from '../drain/index.ts'
 import { balancersIn, type PeerQueries } from '../cluster/index.ts'
-import { type Rollout, toSentence, type Warning } from '../messages/index.ts'
+import { type Rollout, toSentence } from './sentences.ts'
 
 const STARTUP_MS = 2_000
 
@@ -15,7 +16,7 @@ interface RolloutDeps {
   /** The service's instances: the outdated one, its successor, or both. */
   readonly instances: readonly ServiceStatus[]
   /** Why the outdated instance cannot stop yet. */
-  readonly warning: Warning | undefined
+  readonly alert: DrainAlert | undefined
   readonly course: DrainCourse | undefined
 }
 
@@ -28,8 +29,8 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     return { service: name, state, sentence: toSentence(why), why, output: [], instance, ...more }
   }
   if (successor === undefined) {
-    const { warning, instances } = deps
-    if (warning?.code === 'turn-waits') return report(warning)
+    const { alert, instances } = deps
+    if (alert?.code === 'turn-waits') return report(alert)
     const isStopping = instances.some(({ state }) => state === 'stopping')
     const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
     if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
@@ -73,7 +74,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
   if (inTrafficReport.state !== 'done' || spec.scale === undefined || !isOldInUse)
     return inTrafficReport
-  return report(deps.warning?.code === 'turn-waits' ? deps.warning : { code: 'rollout-waits' })
+  return report(deps.alert?.code === 'turn-waits' ? deps.alert : { code: 'rollout-waits' })
 }
 
 async function inTraffic(

@@ -1,11 +1,11 @@
 import type { RolloutReport } from '../api/index.ts'
 import { messageOf } from '../base/index.ts'
 import { sharesIn } from '../cluster/index.ts'
-import { type Rollout, toSentence } from '../messages/index.ts'
 import type { Share } from '../placement/index.ts'
 import type { Scheduler } from '../scheduler/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceSpec, Supervisor } from '../supervisor/index.ts'
+import { type Rollout, toSentence } from './sentences.ts'
 
 interface RestartsDeps {
   readonly serf: Pick<Engine, 'local' | 'members'>

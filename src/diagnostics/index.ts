@@ -8,6 +8,7 @@
  * - `why/`: collects the facts, also from other agents, and answers `muster why`, `doctor` and `status`.
  * - `report/`: on a balancer, finds the impact on users, keeps the report for the dashboard, and notifies.
  */
+export { logWithSentences, reasonFields, toSentence } from './alerts/to-sentence.ts'
 export type { RaisedAlert } from './alerts/facts.ts'
 export { askForSummary } from './report/other-balancers.ts'
 export { recentFailureOf, replacementOf } from './why/local-facts.ts'

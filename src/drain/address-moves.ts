@@ -9,9 +9,9 @@ import {
 } from '../api/index.ts'
 import { messageOf } from '../base/index.ts'
 import { otherBalancers, type Peers } from '../cluster/index.ts'
-import { toSentence } from '../messages/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
+import { addressSentence } from '../vip/sentences.ts'
 
 /** This many balancers are asked. Each knows all addresses, but more than one is needed, because one may be dead, or share none. */
 const BALANCERS_ASKED_MAX = 4
@@ -63,5 +63,5 @@ export async function moveAddress(
 function toRefusedError(refusal: MoveRefusal): RefusedError {
   const canBeForced = ['move-breaks', 'move-to-worse', 'move-running'].includes(refusal.code)
   const hint = canBeForced ? '; to move it anyway: --yes' : ''
-  return new RefusedError(`${refusal.ip} has not moved: ${toSentence(refusal)}${hint}`, refusal)
+  return new RefusedError(`${refusal.ip} has not moved: ${addressSentence(refusal)}${hint}`, refusal)
 }

@@ -23,7 +23,6 @@ import {
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Peers, SharedState } from '../cluster/index.ts'
-import type { ServerCounts } from '../messages/index.ts'
 import { DrainExpiry } from './drain-expiry.ts'
 import { type DrainChange, Drains, type DrainTarget } from './drains.ts'
 import { type AddressesForDrains, addressUseOf, findMoveRefusal } from './held-addresses.ts'
@@ -36,6 +35,7 @@ import {
   type ServiceDrainRequest,
 } from './queries.ts'
 import { remainingReplicas } from './replaced-first.ts'
+import type { ServerCounts } from './sentences.ts'
 
 interface BalancerDrainsDeps {
   readonly clock: Clock

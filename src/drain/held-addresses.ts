@@ -1,7 +1,7 @@
 /** A balancer that is drained, or leaves, hands over its shared addresses. This file tells whether it can, and how far it is. */
 import type { DrainReport } from '../api/index.ts'
-import { toSentence } from '../messages/index.ts'
 import type { AddressStatus, MoveRefusal, SharedAddresses } from '../vip/index.ts'
+import { addressSentence } from '../vip/sentences.ts'
 
 /** The addresses and the connections that a balancer still has. */
 export type AddressUse = NonNullable<DrainReport['addresses']>
@@ -46,5 +46,5 @@ export function findMoveRefusal(addresses: AddressesForDrains, node: string): Mo
 export function moveRefusalText(refusal: MoveRefusal | undefined, yes = false): string | undefined {
   if (refusal === undefined || (yes && refusal.code === 'move-breaks')) return undefined
   const option = refusal.code === 'move-breaks' ? '--yes' : '--force --reason "why"'
-  return `${toSentence(refusal)}; to continue anyway: ${option}`
+  return `${addressSentence(refusal)}; to continue anyway: ${option}`
 }

@@ -12,14 +12,13 @@ import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
   type Drainer,
-  isBroken,
   gracefulStopOf,
+  isBroken,
   type ServiceStatus,
   stopDelayOf,
   type Supervisor,
 } from '../supervisor/index.ts'
 import { balancersIn, type NodeTags, type PeerQueries, traefikAgentsIn } from '../cluster/index.ts'
-import { toSentence, type Warning } from '../messages/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {
   type LastServerUse,
@@ -29,6 +28,7 @@ import {
   SERVICE_CALL,
   type ServiceDrainRequest,
 } from './queries.ts'
+import { type DrainAlert, toSentence } from './sentences.ts'
 import { type ServiceUse, waitUntilUnused, withStickySessions } from './service-drain.ts'
 import { waitForTraefik } from './traefik.ts'
 
@@ -80,7 +80,7 @@ export interface DrainCourse {
 /** Takes services of this host out of traffic before they are stopped. */
 export class LeavingServices implements Drainer {
   /** Service → why it cannot stop yet. */
-  readonly warnings = new Map<string, Warning>()
+  readonly alerts = new Map<string, DrainAlert>()
   readonly courses = new Map<string, DrainCourse>()
   readonly #deps: LeavingDeps
 
@@ -119,15 +119,15 @@ export class LeavingServices implements Drainer {
       const awaited = answer?.awaits === serf.local().name ? 'its new instance' : answer?.awaits
       if (awaited !== undefined && awaited !== reported) {
         reported = awaited
-        const warning = { code: 'turn-waits', service: name, member: awaited } as const
-        this.warnings.set(name, warning)
-        const what = toSentence(warning)
+        const alert = { code: 'turn-waits', service: name, member: awaited } as const
+        this.alerts.set(name, alert)
+        const what = toSentence(alert)
         log.info({ service: name }, what)
         journal.append({ kind: 'guard', guard: 'min_servers', what, pool })
       }
       await sleep(clock, TURN_POLL_MS, signal).catch(() => undefined)
     }
-    this.warnings.delete(name)
+    this.alerts.delete(name)
   }
 
   /**
@@ -173,7 +173,7 @@ export class LeavingServices implements Drainer {
       const fields = { service: name, reason: messageOf(failure) }
       log.warn(fields, 'cannot ask the balancers whether they use the service')
     } finally {
-      this.warnings.delete(name)
+      this.alerts.delete(name)
       course.waitsFor = undefined
       await leavingTraefik
     }
@@ -380,10 +380,10 @@ export class LeavingServices implements Drainer {
   }
 
   #updateSilent(service: string, silent: readonly string[]): void {
-    const known = this.warnings.get(service)
+    const known = this.alerts.get(service)
     if (silent.join() === (known?.code === 'stop-waits' ? known.silent.join() : '')) return
-    if (silent.length === 0) return void this.warnings.delete(service)
-    this.warnings.set(service, { code: 'stop-waits', service, silent })
+    if (silent.length === 0) return void this.alerts.delete(service)
+    this.alerts.set(service, { code: 'stop-waits', service, silent })
     const { log, journal } = this.#deps
     log.warn(
       { service, silent },

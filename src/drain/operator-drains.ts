@@ -20,12 +20,12 @@ import {
   type SharedState,
   sharesIn,
 } from '../cluster/index.ts'
-import { toSentence } from '../messages/index.ts'
 import type { MoveRefusal } from '../vip/index.ts'
 import { Drains, type DrainTarget } from './drains.ts'
 import { type AddressUse, moveRefusalText } from './held-addresses.ts'
 import { findPoolBelowMinimum, LEAVE_CALL } from './queries.ts'
 import { remainingReplicas, stoppingReplicas } from './replaced-first.ts'
+import { toSentence } from './sentences.ts'
 
 export type DrainRequest = RequestOf<'POST /v1/drain'>
 

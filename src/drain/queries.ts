@@ -17,7 +17,7 @@ import {
 } from '../codec/index.ts'
 import { isPoolName, isServerName } from '../pool/index.ts'
 import type { Call } from '../cluster/index.ts'
-import type { PoolBelowMinimum, ServerCounts } from '../messages/index.ts'
+import type { PoolBelowMinimum, ServerCounts } from './sentences.ts'
 
 /** Maximum wait for an answer. Balancers ask HAProxy first. */
 const ANSWER_MS = 1_000

@@ -3,7 +3,6 @@
  * Repeats the query, because each balancer answers a Serf query only once.
  */
 import { backoffMs, type Clock, sleep } from '../base/index.ts'
-import type { PoolBelowMinimum } from '../messages/index.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
 import {
   findPoolBelowMinimum,
@@ -11,6 +10,7 @@ import {
   type ServiceDrainAnswer,
   type ServiceDrainRequest,
 } from './queries.ts'
+import type { PoolBelowMinimum } from './sentences.ts'
 
 /**
  * The time from one query to the next doubles up to this maximum. More queries would overload

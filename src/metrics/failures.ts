@@ -1,7 +1,7 @@
 /** Failed requests, grouped by what they have in common. Visitors choose the paths, so all of it is limited. */
 import * as z from 'zod'
 import type { AccessRecord } from '../haproxy/index.ts'
-import { FAILURE_CODES, type FailureCode } from '../messages/index.ts'
+import { FAILURE_CODES, type FailureCode } from './sentences.ts'
 
 /** Failed requests of one pool that are alike. */
 export interface Failure {

@@ -1,7 +1,6 @@
 /** Turns the entries of a registry into servers. Pure. */
 import { isIP } from 'node:net'
-import { canonicalIp, formatAddress } from '../base/index.ts'
-import { quoteLine } from '../messages/index.ts'
+import { canonicalIp, formatAddress, quoteLine } from '../base/index.ts'
 import { SERVER_NAME, type WantedServer } from '../pool/index.ts'
 import type { Entry } from './registry.ts'
 

@@ -1,6 +1,6 @@
 /** The instances of a service in Consul or Nomad. Both lists have tags, and both remove an instance without a drain. Pure. */
 import type * as z from 'zod'
-import { quoteLine } from '../messages/index.ts'
+import { quoteLine } from '../base/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
 export interface Instance extends Entry {

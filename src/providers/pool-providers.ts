@@ -12,10 +12,10 @@ import {
   StateFile,
 } from '../base/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
-import type { Warning } from '../messages/index.ts'
 import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
 import type { From } from '../pool/schema.ts'
 import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
+import type { ProviderAlert } from './sentences.ts'
 
 /** Starts the provider for each key of `from`. The compiler asks for a line for each key. */
 export type Starters = {
@@ -54,7 +54,7 @@ interface Running {
   unknown: { readonly problem: string; readonly sinceMs: number } | undefined
 }
 
-/** A warning names at most this many entries. */
+/** An alert names at most this many entries. */
 const NAMED_MAX = 5
 /** The operator of this host writes these lists himself. */
 const OWN_LISTS = ['file', 'command']
@@ -180,8 +180,8 @@ export class PoolProviders implements AsyncDisposable {
     })
   }
 
-  warnings(): Warning[] {
-    return this.#running.flatMap(running => this.#warningsOf(running))
+  alerts(): ProviderAlert[] {
+    return this.#running.flatMap(running => this.#alertsOf(running))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -244,7 +244,7 @@ export class PoolProviders implements AsyncDisposable {
     running.unknown = undefined
   }
 
-  #warningsOf({ wish: { pool }, provider, last, unknown }: Running): Warning[] {
+  #alertsOf({ wish: { pool }, provider, last, unknown }: Running): ProviderAlert[] {
     const { list = provider.source.provider } = provider.source
     const { servers, refused = [], ignored = [] } = last
     if (unknown !== undefined) {
@@ -252,12 +252,12 @@ export class PoolProviders implements AsyncDisposable {
       const forMs = this.#deps.clock.nowMs() - sinceMs
       return [{ code: 'list-unknown', pool, list, problem, forMs, kept: servers.length }]
     }
-    const warnings: Warning[] = []
+    const alerts: ProviderAlert[] = []
     if (refused.length > 0)
-      warnings.push({ code: 'list-refused', pool, list, entries: firstOf(refused, '; ') })
+      alerts.push({ code: 'list-refused', pool, list, entries: firstOf(refused, '; ') })
     if (ignored.length > 0)
-      warnings.push({ code: 'list-ignored', pool, list, entries: firstOf(ignored, ', ') })
-    return warnings
+      alerts.push({ code: 'list-ignored', pool, list, entries: firstOf(ignored, ', ') })
+    return alerts
   }
 
   #origins(): string[] {

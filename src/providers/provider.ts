@@ -2,8 +2,8 @@
 import type { Deps, Scope } from '../base/index.ts'
 import type { ProviderSettings } from '../config/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
-import type { Warning } from '../messages/index.ts'
 import type { MemberStates, NamedServer, Source, WantedServer } from '../pool/index.ts'
+import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
 /**
@@ -19,7 +19,7 @@ export interface Provider {
   onChange(listener: (causes: readonly Cause[]) => void): () => void
 
   /** Problems that a `Listing` cannot tell. */
-  warnings?(): readonly Warning[]
+  alerts?(): readonly ProviderAlert[]
   /** Takes the balancer's settings, at the start and after each change. */
   configure?(settings: BalancerSettings): void
   /** Learns that HAProxy's checks of a server have begun to fail. */

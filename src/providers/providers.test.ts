@@ -5,13 +5,16 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { fakeWorld } from '../../test/support/fake-world.ts'
 import { NO_ACCESS } from '../../test/support/provider-conformance.ts'
-import { Scope, silentLog, systemClock, systemRandom } from '../base/index.ts'
+import { Scope, sentenceMaker, silentLog, systemClock, systemRandom } from '../base/index.ts'
 import { loadConfig } from '../config/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
-import { toSentence } from '../messages/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 import { until } from '../../lab/harness/wait.ts'
+import { ROUTE_ALERTS } from '../routes/sentences.ts'
 import { Providers, STARTERS } from './index.ts'
+import { REGISTRY_ALERTS } from './sentences.ts'
+
+const toSentence = sentenceMaker({ code: { ...REGISTRY_ALERTS, ...ROUTE_ALERTS } })
 
 let directory: string
 let file: string
@@ -37,7 +40,7 @@ function ofMember(host: number, liveness: WantedServer['liveness']): WantedServe
   }
 }
 
-/** Starts the providers as an agent does, and stops them. @returns their servers and warnings */
+/** Starts the providers as an agent does, and stops them. @returns their servers and alerts */
 async function run(from: object | undefined, members: readonly WantedServer[] = []) {
   await using scope = new Scope()
   const ring = {
@@ -57,12 +60,12 @@ async function run(from: object | undefined, members: readonly WantedServer[] = 
   }
   const providers = await Providers.start([ring], deps, scope)
   await providers.configure(balancer.parse({ pools: { web: { from } } }))
-  await until(() => !providers.warnings().map(toSentence).join().includes('not been read yet'))
+  await until(() => !providers.alerts().map(toSentence).join().includes('not been read yet'))
   const { servers, lists } = providers.list()
   return {
     servers: servers.map(({ name, liveness, source }) => `${source?.provider} ${name} ${liveness}`),
     unread: lists.get('web')?.unread,
-    warnings: providers.warnings().map(toSentence),
+    alerts: providers.alerts().map(toSentence),
   }
 }
 
@@ -74,7 +77,7 @@ test('the next agent has the last list if the file is gone, but does not count i
     expect(await run({ file })).toEqual({
       servers: ['file 10.0.0.1:80 alive'],
       unread: file,
-      warnings: [expect.stringMatching(/servers.json: it does not exist.* 1 server/)],
+      alerts: [expect.stringMatching(/servers.json: it does not exist.* 1 server/)],
     })
 })
 
@@ -98,9 +101,9 @@ test('a running member decides about its address, also if the file has it', asyn
 
 test('a member cannot join a pool without the ring, and entries without an effect are named', async () => {
   write('10.0.0.1:80', '10.0.0.1:80', 'no:port')
-  const { servers, warnings } = await run({ file }, [ofMember(2, 'alive')])
+  const { servers, alerts } = await run({ file }, [ofMember(2, 'alive')])
   expect(servers).toEqual(['file 10.0.0.1:80 alive', 'ring web-2 unlisted'])
-  expect(warnings).toEqual([
+  expect(alerts).toEqual([
     expect.stringContaining('"no:port" is not HOST:PORT'),
     expect.stringContaining('a second entry for 10.0.0.1:80'),
     expect.stringMatching(/^web-2 is not taken into pool web/),
@@ -109,8 +112,8 @@ test('a member cannot join a pool without the ring, and entries without an effec
 
 test('a member whose address is listed in a pool without the ring is told that it cannot drain', async () => {
   write('10.0.0.1:80')
-  const { warnings } = await run({ file }, [ofMember(1, 'alive')])
-  expect(warnings).toEqual([expect.stringMatching(/web-1 cannot drain before a restart.*ring: true/)])
+  const { alerts } = await run({ file }, [ofMember(1, 'alive')])
+  expect(alerts).toEqual([expect.stringMatching(/web-1 cannot drain before a restart.*ring: true/)])
 })
 
 test("the settings need a source of servers, the ring for labels, and a file that no service's user can change", () => {
@@ -149,9 +152,9 @@ test("the settings need a source of servers, the ring for labels, and a file tha
 
 test("a registry cannot lead a pool to the balancer's loopback, unless the operator allows it", async () => {
   write('10.0.0.1:80', '127.0.0.1:2375', '[::1]:2375', '[::ffff:127.0.0.2]:2375')
-  const { servers, warnings } = await run({ etcd: file })
+  const { servers, alerts } = await run({ etcd: file })
   expect(servers).toEqual(['file 10.0.0.1:80 alive'])
-  expect(warnings.join()).toContain('add loopback: true')
+  expect(alerts.join()).toContain('add loopback: true')
   expect((await run({ etcd: file, loopback: true })).servers).toHaveLength(4)
   expect((await run({ file })).servers).toHaveLength(4)
 })

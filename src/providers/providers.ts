@@ -1,11 +1,11 @@
 import type { ReportProvider } from '../api/index.ts'
 import { formatAddress, type Scope } from '../base/index.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
-import type { Warning } from '../messages/index.ts'
 import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '../pool/index.ts'
 import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
 import type { Provider, RingState } from './provider.ts'
 import type { ProviderSettings } from '../config/index.ts'
+import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
 /** The servers of all providers, and the facts that tell why others are missing. */
@@ -21,7 +21,7 @@ export class Providers {
   readonly #ofPools: PoolProviders
   /** The servers in the previous agent's lists, until the first call of `list`. */
   #former: readonly WantedServer[] = []
-  #closedPools: Warning[] = []
+  #closedPools: ProviderAlert[] = []
   /** From the last call of `list`. */
   #ringReports: ReportProvider[] = []
 
@@ -90,7 +90,7 @@ export class Providers {
     const notListed = new Set(withoutThoseOf(current, shutOut))
     this.#closedPools = shutOut
       .filter(({ liveness }) => liveness === 'alive')
-      .map(server => closedPoolWarning(server, !notListed.has(server)))
+      .map(server => closedPoolAlert(server, !notListed.has(server)))
     // A list may have lost servers while no agent ran.
     const former = withoutThoseOf(current, this.#former).map(unlisted)
     this.#former = []
@@ -102,9 +102,9 @@ export class Providers {
     }
   }
 
-  warnings(): Warning[] {
-    const own = this.#all().flatMap(provider => provider.warnings?.() ?? [])
-    return [...this.#ofPools.warnings(), ...own, ...this.#closedPools]
+  alerts(): ProviderAlert[] {
+    const own = this.#all().flatMap(provider => provider.alerts?.() ?? [])
+    return [...this.#ofPools.alerts(), ...own, ...this.#closedPools]
   }
 
   reports(): ReportProvider[] {
@@ -140,7 +140,7 @@ function unlisted(server: WantedServer): WantedServer {
   return isPresent ? { ...server, liveness: 'unlisted' } : server
 }
 
-function closedPoolWarning(server: WantedServer, isListed: boolean): Warning {
+function closedPoolAlert(server: WantedServer, isListed: boolean): ProviderAlert {
   const { host: member, name, pool } = server
   const code = isListed ? 'member-is-listed' : 'pool-without-ring'
   return { code, member, server: name, address: formatAddress(server), pool }

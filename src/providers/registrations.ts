@@ -1,7 +1,6 @@
 /** Announces the services that have `register` in their registries (docs/decisions/0035). */
 import { isDeepStrictEqual } from 'node:util'
 import { type Deps, messageOf, sleep, TickTimer } from '../base/index.ts'
-import type { Warning } from '../messages/index.ts'
 import {
   type ServiceSpec,
   type ServiceStatus,
@@ -12,13 +11,14 @@ import { ownIps } from './drivers/own-ips.ts'
 import type { RegistryAccess } from './provider.ts'
 import { RegisteredList } from './registered-list.ts'
 import type { CreateRegistrar, Registered, Registrar, Registrars } from './registrar.ts'
+import type { ProviderAlert } from './sentences.ts'
 
 type RegistryName = keyof Registrars
 
 const REGISTRIES: readonly RegistryName[] = ['consul', 'etcd', 'zookeeper']
 /** Not each change is reported, such as one of the section `providers`. */
 const REVIEW_MS = 1_000
-/** A new leader needs no warning. */
+/** A new leader needs no alert. */
 const QUIET_MS = 2_000
 
 interface RegistrationsDeps extends Deps {
@@ -103,8 +103,8 @@ export class Registrations {
     if (areReadersTold) await sleep(clock, stopDelayOf(service.spec), signal).catch(() => undefined)
   }
 
-  warnings(): Warning[] {
-    return [...this.#lists].flatMap(([place, { list, services }]): Warning[] => {
+  alerts(): ProviderAlert[] {
+    return [...this.#lists].flatMap(([place, { list, services }]): ProviderAlert[] => {
       if (list.failure === undefined) return []
       const { problem, sinceMs } = list.failure
       const forMs = this.#deps.clock.nowMs() - sinceMs

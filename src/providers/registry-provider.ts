@@ -9,19 +9,19 @@ import {
   TickTimer,
 } from '../base/index.ts'
 import type { Cause } from '../haproxy/index.ts'
-import type { Warning } from '../messages/index.ts'
 import type { NamedServer } from '../pool/index.ts'
 import { HostAddresses } from './drivers/host-addresses.ts'
 import { ENTRIES_MAX, hostNamesIn, toServers } from './entries.ts'
 import { Losses } from './losses.ts'
 import type { Listing, PoolContext, Provider } from './provider.ts'
 import type { Entries, Registry } from './registry.ts'
+import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
 /** Lists come at most this often. So a registry that answers at once keeps no processor busy. */
 const PAUSE_MS = 100
 const RETRY_MS_MAX = 5_000
-/** A new leader, or a connection that a proxy has closed, needs no warning. */
+/** A new leader, or a connection that a proxy has closed, needs no alert. */
 const QUIET_FAILURES = 1
 const FIRST_LOOK_MS_MAX = 2_000
 /** Host names and lost servers have their own times. */
@@ -80,7 +80,7 @@ class RegistryProvider implements Provider {
     return this.#changes.add(listener)
   }
 
-  warnings(): Warning[] {
+  alerts(): ProviderAlert[] {
     if (this.#entries === undefined || this.#shrunk === undefined) return []
     const { pool } = this.#context
     const why = this.#shrunk.listed === 0 ? this.#entries.whyEmpty : undefined

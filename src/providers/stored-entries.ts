@@ -1,8 +1,7 @@
 /** Reads the values that programs write into etcd and ZooKeeper to announce a server. There is no standard. Pure. */
 import { isIP } from 'node:net'
 import * as z from 'zod'
-import { parseHostPort } from '../base/index.ts'
-import { quoteLine } from '../messages/index.ts'
+import { parseHostPort, quoteLine } from '../base/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
 /** No sentence quotes a value, because a wrong prefix can lead to secrets. */

@@ -3,17 +3,17 @@ import { groupBy } from '../base/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from '../haproxy/index.ts'
 import { NO_SITE_POOL, type WantedServer } from '../pool/index.ts'
-import type { AdmissionRefusal } from '../messages/index.ts'
 import {
   coversHost,
   coversPath,
   EXCEPTIONS_MAX,
+  groupKey,
   LABEL_POOL_PREFIX,
   type RouteClaim,
   ROUTES_MAX,
-  groupKey,
   withoutMark,
 } from './route-group.ts'
+import type { AdmissionRefusal } from './sentences.ts'
 
 /** Labels have no other settings. A member could name files of the balancer, or use up its memory. */
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']

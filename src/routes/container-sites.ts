@@ -1,8 +1,8 @@
 /** Accounts for each container with labels: it has a server on this balancer, or a reason why not. Pure. */
 import type { ReportContainer } from '../api/index.ts'
-import type { ContainerReason, AdmissionRefusal } from '../messages/index.ts'
 import type { Admission } from './admission.ts'
 import type { LabeledContainer, Site } from './labeled-container.ts'
+import type { AdmissionRefusal, ContainerReason } from './sentences.ts'
 
 /** Requests that a container wants, and what becomes of them. */
 export interface ContainerSite {

@@ -1,11 +1,11 @@
 import { type Address, formatAddress, groupBy, type Log } from '../base/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../haproxy/index.ts'
-import { type AdmissionRefusal, toSentence, type Warning } from '../messages/index.ts'
 import { serverKey, type WantedServer } from '../pool/index.ts'
 import { type Admission, admit, claimKey, isAdmitted } from './admission.ts'
 import { type ContainerSite, containerSites, type MemberContainers } from './container-sites.ts'
 import { findRefusedRoutes } from './refused-routes.ts'
 import { LABEL_POOL_PREFIX, type RouteClaim } from './route-group.ts'
+import { type AdmissionRefusal, type RouteAlert, routeSentence } from './sentences.ts'
 
 /** The routes that containers ask for. Whoever changes `claims` must apply the balancer's settings again. */
 export interface RouteSource {
@@ -101,8 +101,8 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     const result = await apply(plan.settings).finally(() => {
       this.#nextTitles = undefined
     })
-    const logged = this.#inForce.refusals.map(toSentence)
-    for (const sentence of plan.refusals.slice(0, LOGGED_REFUSALS_MAX).map(toSentence))
+    const logged = this.#inForce.refusals.map(routeSentence)
+    for (const sentence of plan.refusals.slice(0, LOGGED_REFUSALS_MAX).map(routeSentence))
       if (!logged.includes(sentence)) this.#deps.log.warn({}, sentence)
     this.#inForce = plan
     this.#deps.source.remember(plan.hosts)
@@ -146,7 +146,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /** Names the refused routes and servers that `containerSites` does not have, and weights without effect. */
-  warnings(): Warning[] {
+  alerts(): RouteAlert[] {
     const { own, refusals } = this.#inForce
     const told = this.#deps.containers()
     const addresses = new Set(

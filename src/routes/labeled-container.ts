@@ -1,7 +1,7 @@
 /** Containers with labels, as their host tells them to the balancers. Balancers also save this. */
 import * as z from 'zod'
-import type { ContainerReason } from '../messages/index.ts'
 import { ROUTES_MAX, word } from './route-group.ts'
+import type { ContainerReason } from './sentences.ts'
 
 /** The limits for one member, and for one container. */
 export const CONTAINERS_MAX = 2_000

@@ -3,11 +3,11 @@ import { expect, test } from 'vitest'
 import { silentLog } from '../base/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import { NO_SITE_POOL, type WantedServer } from '../pool/index.ts'
-import { toSentence } from '../messages/to-sentence.ts'
 import { admit, isAdmitted } from './admission.ts'
 import { readContainer } from './labels/read-container.ts'
 import { routeGroupsOf } from './labels/route-groups.ts'
 import { RouteClaims, SavedRoutes } from './route-claims.ts'
+import { routeSentence } from './sentences.ts'
 
 type Containers = Record<string, Record<string, string>>
 
@@ -65,7 +65,7 @@ function balancerWith(given: object) {
       const containers = admitted.filter(claim => claim.pool === pool).map(({ container }) => container)
       return containers.join() || (pool === NO_SITE_POOL ? 'nobody' : `pool ${pool}`)
     },
-    refusals: () => admission().refusals.map(toSentence),
+    refusals: () => admission().refusals.map(routeSentence),
     takes: (server: Partial<WantedServer>) => isAdmitted(server as WantedServer, own, admission()),
     settings: () => admission().settings,
   }

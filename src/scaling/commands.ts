@@ -1,9 +1,8 @@
 /** Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the journal. */
 import { type Handlers, NotFoundError, RefusedError } from '../api/index.ts'
-import { hintFor, messageOf } from '../base/index.ts'
+import { hintFor, messageOf, say } from '../base/index.ts'
 import { poolsIn, type SharedState } from '../cluster/index.ts'
 import type { Journal } from '../journal/index.ts'
-import { say } from '../messages/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Supervisor } from '../supervisor/index.ts'
 import type { Overrides } from './overrides.ts'

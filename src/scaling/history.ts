@@ -1,6 +1,7 @@
+import { count, say } from '../base/index.ts'
 import type { Journal } from '../journal/index.ts'
-import { count, reasonFields, say } from '../messages/index.ts'
 import type { Replicas } from './replicas.ts'
+import { toSentence } from './sentences.ts'
 
 /** Writes each change of a number in force to the journal, with its reason. */
 export class NumberHistory {
@@ -17,7 +18,16 @@ export class NumberHistory {
       const before = this.#numbers.get(service) ?? after
       if (before === after) continue
       const what = say`${service}: ${before} → ${count(after, 'replica')}`
-      this.#journal.append({ kind: 'scale', service, pool, what, before, after, ...reasonFields(why) })
+      this.#journal.append({
+        kind: 'scale',
+        service,
+        pool,
+        what,
+        before,
+        after,
+        reason: toSentence(why),
+        why,
+      })
     }
     this.#numbers = new Map(all.map(({ name, number }) => [name, number]))
   }

@@ -47,11 +47,11 @@ test('the highest limits of the living hosts count, and those of failed hosts on
 })
 
 test('a second scale for one pool is named', () => {
-  expect(scalerOf([host('a'), host('b', {}, 'api')]).warnings(10_000)).toEqual([
+  expect(scalerOf([host('a'), host('b', {}, 'api')]).alerts(10_000)).toEqual([
     { code: 'scale-conflict', pool: 'web', first: 'api', services: ['web'] },
   ])
   const scale = { min: 2, max: 2, down_after: 1_000, command: 'true', timeout: 1_000 }
-  expect(scalerOf([host('a')], { ...WEB, scale }).warnings(10_000)).toEqual([
+  expect(scalerOf([host('a')], { ...WEB, scale }).alerts(10_000)).toEqual([
     { code: 'scale-conflict', pool: 'web', first: undefined, services: ['web'] },
   ])
 })

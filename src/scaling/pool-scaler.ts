@@ -1,12 +1,12 @@
 import type { ReplicaUsage, RequestOf } from '../api/index.ts'
 import { DOWN_AFTER_MS, sumOf } from '../base/index.ts'
-import type { Warning } from '../messages/index.ts'
 import type { Share } from '../placement/index.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
 import type { Demand } from './demand.ts'
 import type { Counts, OwnCounts } from './own-counts.ts'
 import { type Advice, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
+import type { ScalingAlert } from './sentences.ts'
 
 /** The counts of another balancer, and the answers of hosts, are used for so many seconds. */
 const COUNTS_SECONDS_MAX = 3
@@ -63,11 +63,11 @@ export class PoolScaler {
   }
 
   /** @param holdMs how long a request can wait for a server */
-  warnings(holdMs: number): Warning[] {
+  alerts(holdMs: number): ScalingAlert[] {
     const { name: pool, min, max, conflict } = this.pool
     const hold =
       min === 0 && max > 0 && holdMs === 0 ? ({ code: 'cannot-hold', pool } as const) : undefined
-    return [conflict, hold].filter(warning => warning !== undefined)
+    return [conflict, hold].filter(alert => alert !== undefined)
   }
 
   /**

@@ -1,8 +1,8 @@
 /** The replicas of each service and pool with `scale`, as one node sees them. Pure. */
-import { sumOf } from '../base/index.ts'
-import { type Peer, type Share, numberInForce } from '../placement/index.ts'
-import { count, ifKnown, say, type ScaleReason, toSentence } from '../messages/index.ts'
+import { count, ifKnown, say, sumOf } from '../base/index.ts'
+import { numberInForce, type Peer, type Share } from '../placement/index.ts'
 import type { Demand } from './demand.ts'
+import { type ScaleReason, toSentence } from './sentences.ts'
 
 /** The replicas of one service, or of one pool whose replicas a command runs. */
 export interface Replicas {

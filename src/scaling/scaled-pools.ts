@@ -2,9 +2,9 @@
 import { groupBy } from '../base/index.ts'
 import { sharesIn } from '../cluster/index.ts'
 import type { PoolSettings } from '../haproxy/index.ts'
-import type { Warning } from '../messages/index.ts'
 import type { Share } from '../placement/index.ts'
 import type { SerfMember } from '../serf/index.ts'
+import type { ScalingAlert } from './sentences.ts'
 
 export type ScaledSettings = Pick<PoolSettings, 'scale' | 'max_connections' | 'mode' | 'sticky'>
 
@@ -17,7 +17,7 @@ export interface ScaledPool {
   readonly max: number
   /** The shares of the service, by host. */
   readonly shares: ReadonlyMap<string, Share>
-  readonly conflict: Warning | undefined
+  readonly conflict: ScalingAlert | undefined
 }
 
 interface HostShare {

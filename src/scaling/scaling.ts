@@ -8,7 +8,6 @@ import {
   wantedTags,
 } from '../cluster/index.ts'
 import type { Balancer, ServerStatus } from '../haproxy/index.ts'
-import type { Warning } from '../messages/index.ts'
 import { type Metrics, NO_REQUESTS, type Sample, type ServerSample } from '../metrics/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
 import { type Demand, duringDeploy } from './demand.ts'
@@ -16,6 +15,7 @@ import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
 import { isUsed, PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
+import type { ScalingAlert } from './sentences.ts'
 
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
@@ -93,10 +93,10 @@ export class Scaling {
       for (const counts of pools) this.#scalers.get(counts.pool)?.hearCounts(balancer, counts)
   }
 
-  warnings(): Warning[] {
+  alerts(): ScalingAlert[] {
     if (this.#scalers.size === 0) return []
     const { pools } = this.#deps.balancer.status()
-    return pools.flatMap(({ name, holdMs }) => this.#scalers.get(name)?.warnings(holdMs) ?? [])
+    return pools.flatMap(({ name, holdMs }) => this.#scalers.get(name)?.alerts(holdMs) ?? [])
   }
 
   #findPools(): void {

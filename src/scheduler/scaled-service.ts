@@ -1,7 +1,6 @@
 import { type Clock, HOST_REPLICAS_MAX, type Log, sumOf } from '../base/index.ts'
 import type { NodeTags, PeerQueries, SharedState } from '../cluster/index.ts'
 import type { Drains } from '../drain/index.ts'
-import { toSentence } from '../messages/index.ts'
 import type { BalancerView, OwnService, Peer, Replica, Share } from '../placement/index.ts'
 import type { Engine } from '../serf/index.ts'
 import {
@@ -14,6 +13,7 @@ import { type CompleteDeploys, OwnVersion } from './deploy-numbers.ts'
 import { ReplicaStates } from './replica-states.ts'
 import { type HostMemory, ImagePuller, replicaBytesOf, roomFor } from './room.ts'
 import type { SavedService } from './saved.ts'
+import { toSentence } from './sentences.ts'
 
 export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['scale']> }
 

@@ -23,7 +23,6 @@ import {
 import { validated } from '../codec/index.ts'
 import { Drains } from '../drain/index.ts'
 import type { Journal } from '../journal/index.ts'
-import { toSentence } from '../messages/index.ts'
 import {
   type Cause,
   type Effect,
@@ -42,6 +41,7 @@ import { InTraffic } from './in-traffic.ts'
 import type { HostMemory, Problem } from './room.ts'
 import { SavedReplicas } from './saved.ts'
 import { isHandingOver, ScaledService, stayingShares, type Template } from './scaled-service.ts'
+import { toSentence } from './sentences.ts'
 
 interface SchedulerDeps {
   readonly clock: Clock

@@ -4,7 +4,7 @@ import type { SerfEvent } from './events.ts'
 import type { SerfMember } from './member.ts'
 import type { Tags } from './tags.ts'
 
-export type SerfWarning =
+export type SerfAlert =
   /**
    * The members have voted that the node at `rival` keeps this node's name. This node has
    * stopped gossiping.
@@ -39,7 +39,7 @@ export interface Engine extends AsyncDisposable {
   members(): SerfMember[]
   tags(): Record<string, string>
   stats(): Record<string, string>
-  warnings(): SerfWarning[]
+  alerts(): SerfAlert[]
   /** Errors of the listener are logged. @returns a function that removes the listener */
   onEvent(listener: (event: SerfEvent) => void): () => void
   /** Calls the listener when `members()` changes. */

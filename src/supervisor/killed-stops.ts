@@ -15,7 +15,7 @@ export class KilledStops {
       this.#kills.set(name, { timeoutMs: reason.timeoutMs, atMs })
   }
 
-  warnings(
+  alerts(
     configured: readonly ServiceSpec[],
     nowMs: number,
   ): { code: 'stop-killed'; service: string; timeoutMs: number }[] {

@@ -25,8 +25,7 @@ const mayImport: Record<string, readonly string[]> = {
   api: ['base'],
   ledger: [],
   dashboard: ['api', 'base'],
-  messages: ['vip', 'placement', 'acme', 'haproxy', 'pool', 'supervisor', 'serf', 'base'],
-  metrics: ['messages', 'api', 'haproxy', 'supervisor', 'logs', 'codec', 'base'],
+  metrics: ['api', 'haproxy', 'supervisor', 'logs', 'codec', 'base'],
   config: [
     'vip',
     'outbound',
@@ -44,7 +43,6 @@ const mayImport: Record<string, readonly string[]> = {
   cluster: [
     'placement',
     'config',
-    'messages',
     'api',
     'pool',
     'supervisor',
@@ -54,13 +52,12 @@ const mayImport: Record<string, readonly string[]> = {
     'codec',
     'base',
   ],
-  routes: ['messages', 'api', 'haproxy', 'pool', 'base'],
+  routes: ['api', 'haproxy', 'pool', 'base'],
   providers: [
     'routes',
     'outbound',
     'cluster',
     'config',
-    'messages',
     'api',
     'haproxy',
     'pool',
@@ -71,25 +68,12 @@ const mayImport: Record<string, readonly string[]> = {
     'memberlist',
     'base',
   ],
-  drain: [
-    'vip',
-    'cluster',
-    'messages',
-    'api',
-    'journal',
-    'haproxy',
-    'pool',
-    'supervisor',
-    'serf',
-    'codec',
-    'base',
-  ],
+  drain: ['vip', 'cluster', 'api', 'journal', 'haproxy', 'pool', 'supervisor', 'serf', 'codec', 'base'],
   scaling: [
     'providers',
     'metrics',
     'cluster',
     'config',
-    'messages',
     'api',
     'journal',
     'haproxy',
@@ -103,7 +87,6 @@ const mayImport: Record<string, readonly string[]> = {
   scheduler: [
     'drain',
     'cluster',
-    'messages',
     'api',
     'journal',
     'pool',
@@ -119,7 +102,6 @@ const mayImport: Record<string, readonly string[]> = {
     'drain',
     'cluster',
     'config',
-    'messages',
     'api',
     'journal',
     'supervisor',
@@ -138,7 +120,6 @@ const mayImport: Record<string, readonly string[]> = {
     'drain',
     'cluster',
     'config',
-    'messages',
     'api',
     'journal',
     'haproxy',
@@ -162,7 +143,6 @@ const mayImport: Record<string, readonly string[]> = {
     'providers',
     'cluster',
     'config',
-    'messages',
     'api',
     'journal',
     'acme',
@@ -182,7 +162,6 @@ const mayImport: Record<string, readonly string[]> = {
     'agent',
     'deploy',
     'config',
-    'messages',
     'api',
     'import',
     'haproxy',
@@ -357,12 +336,13 @@ test('no file imports itself through other files, not even for types', () => {
 })
 
 // schema.ts holds the settings of a module. It loads zod, so index.ts does not export it.
+// sentences.ts holds the words of a module. It loads nothing else of the module, so short commands can use it.
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
 // api/server.ts loads zod, which the clients of the API must not.
 // deploy/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
-    /^\w+\/(index|(\w+\/)?schema)\.ts$/.test(to) ||
+    /^\w+\/(index|sentences|(\w+\/)?schema)\.ts$/.test(to) ||
     ['config/settings.ts', 'api/server.ts', 'deploy/client.ts'].includes(to)
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),

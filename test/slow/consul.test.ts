@@ -83,7 +83,7 @@ test('a server that loses its tag goes, also if it is the last one', async () =>
   await untilListed(provider, [`${consul.ip}:3001 ready`])
   await register(consul, 3001, { Tags: ['eu'] })
   await untilListed(provider, [])
-  expect(provider.warnings?.()).toMatchObject([{ why: expect.stringContaining('from.consul.tags') }])
+  expect(provider.alerts?.()).toMatchObject([{ why: expect.stringContaining('from.consul.tags') }])
 })
 
 test('checks that have not run since a restart of Consul do not drain the whole pool', async () => {
@@ -166,7 +166,7 @@ test('a wrong token and a token without a right are named, and a new token file 
     env: { ...env, CONSUL_HTTP_TOKEN: await consul.token(READ_WEB) },
   })
   await untilListed(blind, [])
-  expect(blind.warnings?.()).toMatchObject([{ why: expect.stringContaining('node_prefix ""') }])
+  expect(blind.alerts?.()).toMatchObject([{ why: expect.stringContaining('node_prefix ""') }])
 })
 
 test("TLS with a client certificate works from the settings and from Consul's variables", async () => {

@@ -44,7 +44,7 @@ test('a prefix takes no keys of a longer name, and an odd key is named without i
     ETCDCTL_ENDPOINTS: `${tier.ip(9)}:2379,${etcd.url}`,
   })
   await untilListed(provider, [])
-  expect(provider.warnings?.()).toMatchObject([{ why: 'no key begins with it' }])
+  expect(provider.alerts?.()).toMatchObject([{ why: 'no key begins with it' }])
   await etcd.ctl('put', '/services/web-old/c', C)
   await etcd.ctl('put', '/services/web/password', 'hunter2')
   await etcd.ctl('put', '/services/web/twice', A)

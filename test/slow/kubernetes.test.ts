@@ -88,8 +88,8 @@ describe('in one cluster', () => {
     const servers = listing.servers.map(
       server => `${server.name} ${formatAddress(server)} ${server.state}`,
     )
-    const warnings = (provider.warnings?.() ?? []).map(warning => 'why' in warning && warning.why)
-    return [...servers.sort(), ...(listing.refused ?? []), ...warnings].join('; ')
+    const alerts = (provider.alerts?.() ?? []).map(alert => 'why' in alert && alert.why)
+    return [...servers.sort(), ...(listing.refused ?? []), ...alerts].join('; ')
   }
 
   const untilShows = (provider: Provider, wanted: string | RegExp) =>

@@ -121,7 +121,7 @@ test("the group is found at count 0, and Nomad's deployments, limits and autosca
   const provider = await follow(scope, at(nomad))
   const workload = provider.workload as Workload
   await untilListed(provider, [])
-  expect(provider.warnings?.()).toEqual([])
+  expect(provider.alerts?.()).toEqual([])
   expect(await workload.observe(NEVER)).toEqual({
     name: "group front of Nomad's job shop",
     replicas: 0,

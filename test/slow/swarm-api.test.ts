@@ -71,9 +71,9 @@ describe('with an open port', () => {
     await untilListed(provider, [/ready/, /ready/, /ready/])
     await swarm.docker('service scale --detach web=0')
     await untilListed(provider, [])
-    await until(() => provider.warnings?.().length === 0)
+    await until(() => provider.alerts?.().length === 0)
     const stuck = await follow('stuck')
-    await until(() => JSON.stringify(stuck.warnings?.()).includes('no suitable node'))
+    await until(() => JSON.stringify(stuck.alerts?.()).includes('no suitable node'))
   })
 
   test('all pools share one request without old tasks, and a removed service disturbs no other', async () => {

@@ -50,7 +50,7 @@ test('a node in a chroot is followed before it exists, through many changes, and
   const zookeeper = await ZooKeeper.start(tier)
   const provider = await follow(scope, { address: [`${tier.ip(9)}:2181,${zookeeper.address}/prod`] })
   await untilListed(provider, [])
-  expect(provider.warnings?.()).toMatchObject([{ why: 'the node does not exist' }])
+  expect(provider.alerts?.()).toMatchObject([{ why: 'the node does not exist' }])
   await zookeeper.cli(
     'create /prod',
     'create /prod/web',
@@ -70,8 +70,8 @@ test('a node in a chroot is followed before it exists, through many changes, and
   await untilListed(provider, ready(A, B))
   await zookeeper.cli('deleteall /prod')
   await eventually(
-    () => JSON.stringify(provider.warnings?.()),
-    warnings => warnings.includes('the node does not exist'),
+    () => JSON.stringify(provider.alerts?.()),
+    alerts => alerts.includes('the node does not exist'),
   )
   await zookeeper.cli('create /prod', 'create /prod/web', 'create /prod/web/m 10.0.0.4:1')
   await eventually(

@@ -10,7 +10,7 @@ import type {
   ServiceFacts,
 } from '../../src/diagnostics/alerts/facts.ts'
 import { ALERT_TYPES } from '../../src/diagnostics/alerts/types/table.ts'
-import { DRIFTS, DETECTIONS, REASONS, SETTINGS } from '../../src/messages/sentences.ts'
+import { SENTENCES } from '../../src/diagnostics/alerts/to-sentence.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString()
@@ -161,7 +161,7 @@ export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more }
 
 /** Replaces every sentence of the tables by a random word while `work` runs. */
 export async function withRandomSentences<T>(work: () => T | Promise<T>): Promise<T> {
-  const tables: Record<string, unknown>[] = [REASONS, DETECTIONS, SETTINGS, DRIFTS]
+  const tables: Record<string, unknown>[] = Object.values(SENTENCES)
   const before = [...tables, ALERT_TYPES].map(table => [table, { ...table }] as const)
   const randomWord = () => Math.random().toString(36).slice(2)
   for (const table of tables) for (const code of Object.keys(table)) table[code] = randomWord

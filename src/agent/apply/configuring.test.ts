@@ -93,26 +93,26 @@ test('the journal has the changes of services even if HAProxy does not change', 
   expect(site.outcomes).toEqual(['nothing had to be done', 'applied to services: web: restarted'])
 })
 
-test('an outdated plan causes no warning about the configuration', async () => {
+test('an outdated plan causes no alert about the configuration', async () => {
   const { configuring } = await new Site().start()
   await expect(configuring.apply({ dryRun: false, plan: '123' })).rejects.toThrow(PlanStaleError)
-  expect(configuring.warnings()).toEqual([])
+  expect(configuring.alerts()).toEqual([])
 })
 
-test('the warning about a wrong configuration ends when the files have the previous one again', async () => {
+test('the alert about a wrong configuration ends when the files have the previous one again', async () => {
   const site = await new Site().start()
   const typo = () => {
     throw new Error('typo')
   }
   await expect(site.configuring.apply({ dryRun: false }, typo)).rejects.toThrow('typo')
   await site.configuring.plan() // `muster apply` would still change something
-  expect(site.configuring.warnings()).toMatchObject([{ message: 'typo' }])
+  expect(site.configuring.alerts()).toMatchObject([{ message: 'typo' }])
   site.preview = { ...PREVIEW, method: 'nothing' }
   await site.configuring.plan()
-  expect(site.configuring.warnings()).toEqual([])
+  expect(site.configuring.alerts()).toEqual([])
 })
 
-test('a plan that began before the files became wrong does not end the warning about them', async () => {
+test('a plan that began before the files became wrong does not end the alert about them', async () => {
   const site = await new Site().start()
   let endPlan = () => {}
   site.preview = new Promise(resolve => {
@@ -125,7 +125,7 @@ test('a plan that began before the files became wrong does not end the warning a
   await expect(site.configuring.apply({ dryRun: false }, typo)).rejects.toThrow('typo')
   endPlan()
   await planned
-  expect(site.configuring.warnings()).toMatchObject([{ message: 'typo' }])
+  expect(site.configuring.alerts()).toMatchObject([{ message: 'typo' }])
 })
 
 test('after a rollback, the plan and the receipt list the settings that `muster apply` would change back', async () => {

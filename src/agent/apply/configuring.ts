@@ -7,24 +7,20 @@ import {
   RefusedError,
 } from '../../api/index.ts'
 import { hasCode, JobQueue, messageOf, MusterError } from '../../base/index.ts'
+import { type RaisedAlert, reasonFields } from '../../diagnostics/index.ts'
 import type { Order, Preview, Receipt } from '../../haproxy/index.ts'
+import { type BalancerProblem, toBalancerProblem } from '../../haproxy/sentences.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import { type AgentConfig, ConfigError, settingChanges, withoutDefaults } from '../../config/index.ts'
 import type { NodeTags } from '../../cluster/index.ts'
-import {
-  type BalancerProblem,
-  reasonFields,
-  toBalancerProblem,
-  type Warning,
-} from '../../messages/index.ts'
 import { type EventHandlers, parseHandler } from '../../handlers/index.ts'
 import { type Overrides, scaledNamesIn } from '../../scaling/index.ts'
 import type { HostServices } from '../services/services.ts'
 import type { Generations } from './generations.ts'
-import { keyWarnings, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'
+import { keyAlerts, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'
 import type { Generation } from './stored-generation.ts'
 
 /** The command needs a balancer, but this node has none. Nothing was changed. */
@@ -236,7 +232,7 @@ export class Configuring {
     })
   }
 
-  warnings(): Warning[] {
+  alerts(): RaisedAlert[] {
     const { rolledBackTo } = this.#deps.generations
     return [
       ...(this.#lastProblem === undefined ? [] : [this.#lastProblem]),
@@ -257,9 +253,9 @@ export class Configuring {
   }
 
   /** Warns if the files have other keys than this agent. @param ringKey the primary key of gossip now */
-  keyWarnings(ringKey: Uint8Array | undefined): Warning[] {
+  keyAlerts(ringKey: Uint8Array | undefined): RaisedAlert[] {
     try {
-      return keyWarnings(this.#atStart, ringKey, this.#deps.readConfig())
+      return keyAlerts(this.#atStart, ringKey, this.#deps.readConfig())
     } catch {
       return [] // `fileProblem` reports that
     }
@@ -392,7 +388,7 @@ function needsWarning(failure: unknown, actor: string): boolean {
   return !hasCode(failure, 'BALANCER_RUNTIME_SOCKET') && !hasCode(failure, 'BALANCER_PLAN_STALE')
 }
 
-/** Failures without a warning of their own are shown as an invalid configuration. */
+/** Failures without an alert of their own are shown as an invalid configuration. */
 function warningCodeOf(failure: unknown): BalancerProblem['code'] {
   const { code } = problemOf(failure)
   return code === 'template' || code === 'config-refused' ? code : 'config-invalid'

@@ -1,5 +1,5 @@
 import type { AgentConfig } from '../../config/index.ts'
-import type { Warning } from '../../messages/index.ts'
+import type { RaisedAlert } from '../../diagnostics/index.ts'
 
 type Tags = Readonly<Record<string, string>>
 
@@ -32,7 +32,7 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
   // The default of `node.name`, which is the host's name, does not count.
   const values: readonly (readonly [string, unknown, unknown])[] = [
     ['node.name', running.node.isNamed && running.node.name, next.node.isNamed && next.node.name],
-    // The running agent changes its keys itself. `keyWarnings` tells if the next one would have others.
+    // The running agent changes its keys itself. `keyAlerts` tells if the next one would have others.
     ['cluster', { ...running.cluster, keys: 0 }, { ...next.cluster, keys: 0 }],
     ['balancer', running.balancer === undefined, next.balancer === undefined],
     ['balancer.haproxy', running.balancer?.haproxy, next.balancer?.haproxy],
@@ -53,11 +53,11 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
  * Warns if the next agent would start with another key than the running one has.
  * @param ringKey the primary key of gossip now
  */
-export function keyWarnings(
+export function keyAlerts(
   running: AgentConfig,
   ringKey: Uint8Array | undefined,
   { cluster: next }: AgentConfig,
-): Warning[] {
+): RaisedAlert[] {
   const isSame = (a: Uint8Array | undefined, b: Uint8Array | undefined) => a?.join() === b?.join()
   if (next.engine === 'muster' && !isSame(ringKey, next.keys?.[0])) return [{ code: 'next-ring-key' }]
   const isSameBalancerKey = isSame(running.cluster.balancer_key, next.balancer_key)

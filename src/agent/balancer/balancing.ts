@@ -8,15 +8,16 @@ import {
   Listeners,
   type Scope,
 } from '../../base/index.ts'
+import { logWithSentences, type RaisedAlert } from '../../diagnostics/index.ts'
 import type {
   Balancer,
   BalancerConfig,
   BalancerStatus,
   Cause,
-  ServerStatistics,
   Order,
   Preview,
   Receipt,
+  ServerStatistics,
   ServerStatus,
 } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
@@ -31,7 +32,6 @@ import type { DockerProvider, Providers } from '../../providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import { AccessLogReader, Metrics } from '../../metrics/index.ts'
-import { type Warning, logWithSentences } from '../../messages/index.ts'
 import { haproxyProcessOf } from './haproxy-process.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
@@ -105,17 +105,13 @@ export class Balancing implements BalancerForDrains {
   }
 
   /** Says what is wrong with providers, with label routes, and with the servers of a user's template. */
-  warnings(): Warning[] {
-    const all = [
-      ...this.#deps.providers.warnings(),
-      ...this.#routes.warnings(),
-      ...this.#downInTemplate(),
-    ]
+  alerts(): RaisedAlert[] {
+    const all = [...this.#deps.providers.alerts(), ...this.#routes.alerts(), ...this.#downInTemplate()]
     return all.slice(0, WARNINGS_MAX)
   }
 
   /** No member reports the servers that only a user's template lists. */
-  #downInTemplate(): Warning[] {
+  #downInTemplate(): RaisedAlert[] {
     if (['slots', 'named'].includes(this.settings().template)) return []
     return this.balancer.status().pools.flatMap(({ name: pool, staticServers }) =>
       staticServers

@@ -2,8 +2,8 @@
 import type { Duplex } from 'node:stream'
 import { backoffMs, type Clock, type Log, messageOf, sleep } from '../../base/index.ts'
 import { type BalancerStreams, otherBalancers } from '../../cluster/index.ts'
+import type { RaisedAlert } from '../../diagnostics/index.ts'
 import type { Balancer, TableLink } from '../../haproxy/index.ts'
-import type { Warning } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
 
 interface StickTablesDeps {
@@ -11,7 +11,7 @@ interface StickTablesDeps {
   readonly log: Log
   readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
   readonly balancer: Pick<Balancer, 'hasSharedTables' | 'onReceipt'>
-  /** Undefined without the keys. Then nothing is shared, and a warning says so. */
+  /** Undefined without the keys. Then nothing is shared, and an alert says so. */
   readonly streams: BalancerStreams | undefined
   readonly linksMax: number
   /** Connects a stream with HAProxy's link of this number. */
@@ -30,7 +30,7 @@ interface Partner {
 
 /** The pause before the next attempt to link. It doubles while the attempts fail. */
 const RETRY_BACKOFF = { minMs: 20, maxMs: 1_000 }
-/** After this time without a partner's entries, a warning says so, and nothing waits for them any longer. */
+/** After this time without a partner's entries, an alert says so, and nothing waits for them any longer. */
 const PATIENCE_MS = 10_000
 
 /** Keeps a link to each other balancer while HAProxy has such tables. Of two balancers, the one with the lower name opens it. */
@@ -65,7 +65,7 @@ export class StickTables {
       .map(([name]) => name)
   }
 
-  warnings(): Warning[] {
+  alerts(): RaisedAlert[] {
     const silent = [...this.#partners].filter(([, partner]) => this.#isOverdue(partner))
     if (silent.length === 0) return []
     return [{ code: 'stick-tables-unshared', silent: silent.map(([name]) => name).sort() }]

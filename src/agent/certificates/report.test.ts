@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { systemClock } from '../../base/index.ts'
-import { toSentence } from '../../messages/index.ts'
-import { certificateWarnings } from './report.ts'
+import { toSentence } from '../../diagnostics/index.ts'
+import { certificateAlerts } from './report.ts'
 
 test('a single balancer says that it will lose certificates that are only in memory', () => {
-  const warnings = certificateWarnings({
+  const alerts = certificateAlerts({
     clock: systemClock,
     serf: { local: () => ({ name: 'lb' }), members: () => [] } as never,
     canShare: false,
@@ -16,7 +16,7 @@ test('a single balancer says that it will lose certificates that are only in mem
     } as never,
     balancing: undefined,
   })
-  expect(warnings.map(warning => toSentence(warning))).toContainEqual(
+  expect(alerts.map(alert => toSentence(alert))).toContainEqual(
     expect.stringMatching(/lost at each boot\. Move state_dir.*only five a week/),
   )
 })

@@ -1,12 +1,13 @@
 /** Describes the certificates of this balancer, for `muster status`, `why` and `doctor`. */
 import { join } from 'node:path'
 import type { Certificates, CertificateStatus } from '../../acme/index.ts'
+import type { CertificateAlert, CertificateMessage } from '../../acme/sentences.ts'
 import type { CertificateReport } from '../../api/index.ts'
 import { type Clock, temporaryStorageOf } from '../../base/index.ts'
+import { reasonFields } from '../../diagnostics/index.ts'
 import type { Balancer } from '../../haproxy/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import { otherBalancers } from '../../cluster/index.ts'
-import { type CertificateMessage, reasonFields, type Warning } from '../../messages/index.ts'
 
 interface ReportDeps {
   readonly clock: Clock
@@ -55,39 +56,41 @@ export function certificateMessages({
   ]
 }
 
-export function certificateWarnings(deps: ReportDeps): Warning[] {
+export function certificateAlerts(deps: ReportDeps): CertificateAlert[] {
   const { canShare, certificates, serf, stateDir } = deps
-  const warnings: Warning[] = certificateMessages(deps).filter(
+  const alerts: CertificateAlert[] = certificateMessages(deps).filter(
     ({ code }) => code !== 'certificate-valid',
   )
   const hasHosts = (certificates?.status().length ?? 0) > 0
   if (hasHosts && !canShare && otherBalancers(serf).length > 0)
-    warnings.push({ code: 'certificates-without-key' })
+    alerts.push({ code: 'certificates-without-key' })
   const isOnlyCopy = hasHosts && !(canShare && otherBalancers(serf).length > 0)
   const place = isOnlyCopy ? temporaryStorageOf(join(stateDir, 'certificates')) : undefined
-  if (place !== undefined) warnings.push({ code: 'certificates-not-kept', stateDir, place })
+  if (place !== undefined) alerts.push({ code: 'certificates-not-kept', stateDir, place })
   const silent = certificates?.silentBalancers() ?? []
-  if (silent.length > 0) warnings.push({ code: 'certificates-unshared', silent })
-  return [...warnings, ...warningsAboutOthers(deps)]
+  if (silent.length > 0) alerts.push({ code: 'certificates-unshared', silent })
+  return [...alerts, ...alertsAboutOthers(deps)]
 }
 
 /** Finds a clock that differs, and a certificate that has expired on a balancer whose agent is silent. */
-function warningsAboutOthers(deps: ReportDeps): Warning[] {
+function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
   const node = deps.serf.local().name
   const nowMs = deps.clock.wallMs() - clockAheadMs(deps)
-  return otherBalancersKnown(deps).flatMap(([balancer, { aheadMs, endsAtMs, isSilent }]): Warning[] => {
-    if (isSilent) {
-      const [host, endMs = 0] = [...endsAtMs].find(([, ms]) => ms <= nowMs) ?? []
-      return host === undefined
-        ? []
-        : [{ code: 'certificate-stale', balancer, host, until: isoOf(endMs) }]
-    }
-    if (Math.abs(aheadMs) < CLOCK_DIFFERENCE_MS_MIN) return []
-    const [ahead, behind] = aheadMs > 0 ? [node, balancer] : [balancer, node]
-    // An answer takes a moment. Without rounding, 365 days would be 364 on one of the two.
-    const differenceMs = Math.round(Math.abs(aheadMs) / 60_000) * 60_000
-    return [{ code: 'clock-differs', ahead, behind, differenceMs }]
-  })
+  return otherBalancersKnown(deps).flatMap(
+    ([balancer, { aheadMs, endsAtMs, isSilent }]): CertificateAlert[] => {
+      if (isSilent) {
+        const [host, endMs = 0] = [...endsAtMs].find(([, ms]) => ms <= nowMs) ?? []
+        return host === undefined
+          ? []
+          : [{ code: 'certificate-stale', balancer, host, until: isoOf(endMs) }]
+      }
+      if (Math.abs(aheadMs) < CLOCK_DIFFERENCE_MS_MIN) return []
+      const [ahead, behind] = aheadMs > 0 ? [node, balancer] : [balancer, node]
+      // An answer takes a moment. Without rounding, 365 days would be 364 on one of the two.
+      const differenceMs = Math.round(Math.abs(aheadMs) / 60_000) * 60_000
+      return [{ code: 'clock-differs', ahead, behind, differenceMs }]
+    },
+  )
 }
 
 /** Returns how far this balancer's clock is ahead of all others that answer. 0 if one of them agrees with it. */

@@ -9,6 +9,6 @@ import type { NodeContext } from './context.ts'
 export function manageAddresses(node: NodeContext, addresses: SharedAddresses | undefined): void {
   node.components.add({
     api: addressCommands({ ...node, addresses }),
-    warnings: () => addresses?.problems() ?? [],
+    alerts: () => addresses?.problems() ?? [],
   })
 }

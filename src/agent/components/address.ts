@@ -1,8 +1,8 @@
 import { join } from 'node:path'
-import { componentLog, MusterError, messageOf } from '../../base/index.ts'
+import { componentLog, messageOf, MusterError } from '../../base/index.ts'
 import { type Call, isBalancer } from '../../cluster/index.ts'
 import { flag, row, text, validated } from '../../codec/index.ts'
-import { type AddressMessage, toSentence } from '../../messages/index.ts'
+import { toSentence } from '../../diagnostics/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import {
   type AddressProblem,
@@ -12,6 +12,7 @@ import {
   type SharedAddresses,
   Sharing,
 } from '../../vip/index.ts'
+import type { AddressMessage } from '../../vip/sentences.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import type { NodeContext } from './context.ts'

@@ -1,14 +1,14 @@
 import { join } from 'node:path'
 import type { Certificates } from '../../acme/index.ts'
+import type { CertificateMessage } from '../../acme/sentences.ts'
 import { componentLog } from '../../base/index.ts'
-import type { CertificateMessage } from '../../messages/index.ts'
 import type { DockerProvider, Providers } from '../../providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { Generations } from '../apply/generations.ts'
 import { checkBalancing } from '../balancer/balancer-config.ts'
 import { type Balancing, startBalancing } from '../balancer/balancing.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
-import { certificateMessages, certificateWarnings } from '../certificates/report.ts'
+import { certificateAlerts, certificateMessages } from '../certificates/report.ts'
 import { keepCertificates, startCertificates } from '../certificates/start-certificates.ts'
 import type { Dashboard } from '../dashboard.ts'
 import type { HostContext, NodeContext } from './context.ts'
@@ -57,7 +57,7 @@ export async function startBalancer(
       ...dashboard.handlers(serf, balancing),
       'GET /v1/certificates': (_request, { ip = '?' }) => certificates?.shareWith(ip) ?? {},
     },
-    warnings: () => [...(balancing?.warnings() ?? []), ...certificateWarnings(reportDeps)],
+    alerts: () => [...(balancing?.alerts() ?? []), ...certificateAlerts(reportDeps)],
     prepareToLeave: () => balancing?.drains.stopTurns(),
     stop: how => balancing?.balancer.stop({ keepHaproxy: how === 'handover' }),
   })
@@ -87,7 +87,7 @@ export async function shareStickTables(
     link: (stream, number) => linkTables(stream, { socketPath, number }, clock),
   })
   scope.defer(tables.start())
-  components.add({ warnings: () => tables.warnings() })
+  components.add({ alerts: () => tables.alerts() })
   return tables
 }
 

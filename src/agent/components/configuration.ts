@@ -35,7 +35,7 @@ export async function manageConfiguration(
       'DELETE /v1/apply': ({ generation, user }) => configuring.undo(generation, user),
       'GET /v1/generations': () => ({ generations: configuring.generations() }),
     },
-    warnings: () => configuring.warnings(),
+    alerts: () => configuring.alerts(),
   })
   return configuring
 }

@@ -70,7 +70,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
       },
       'GET /v1/why': ({ what }) => whyReport(sources, what, askForFigures),
     },
-    warnings: () => sinks.alerts(),
+    alerts: () => sinks.alerts(),
   })
 }
 
@@ -96,13 +96,13 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     overview: parts.overview,
     hasJoinList: config.cluster.join.length > 0,
     services: () => supervisor.services(),
-    raised: () => components.warnings(),
+    raised: () => components.alerts(),
     certificates: parts.certificateMessages,
     // After a shutdown of gossip, no balancer can be asked.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
     compareSettings: parts.compareSettings,
     fileProblem: () => configuring.fileProblem(),
-    keyWarnings: () => configuring.keyWarnings(keyring?.primary),
+    keyAlerts: () => configuring.keyAlerts(keyring?.primary),
   }
 }
 
@@ -147,7 +147,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /metrics': () =>
         metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool), reporter.alerts()),
     },
-    warnings: () => reporter.raised(),
+    alerts: () => reporter.raised(),
     // The dashboard's streams end before HAProxy, which would wait for those that pass through it.
     stop: how => reporter.end(how),
   })

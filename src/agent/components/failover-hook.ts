@@ -15,7 +15,7 @@ export async function callFailoverHook(
   const hook = new FailoverHook({ clock, log: componentLog(log, 'vip'), node, addresses, command })
   scope.defer(() => hook.stop())
   components.add({
-    warnings: () => hook.failures(),
+    alerts: () => hook.failures(),
     stop: how => (how === 'stop' ? hook.release() : hook.stop()),
   })
 }

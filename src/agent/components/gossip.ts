@@ -2,7 +2,7 @@ import { isMainOfContainer } from '../../base/index.ts'
 import {
   followAddress,
   isOwnQuery,
-  keyWarnings,
+  keyAlerts,
   NodeTags,
   pingBalancers,
   startEngine,
@@ -17,7 +17,7 @@ import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { EventLog, memberReport } from '../journal/event-log.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
-import { rpcWarnings, startRpc } from '../rpc/rpc.ts'
+import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import { shareState } from './state.ts'
 import { announceFirstShares } from '../../scheduler/index.ts'
@@ -64,7 +64,7 @@ export async function startGossip(
   const peers = await startPeers(config, { ...host, serf, ring: keyring, backend }, scope)
   components.add({
     api: { 'GET /v1/members': () => ({ members: serf.members().map(memberReport) }) },
-    warnings: () => [...keyWarnings(config), ...peers.warnings()],
+    alerts: () => [...keyAlerts(config), ...peers.alerts()],
   })
   const { journal } = journalWriter
   const newNode = {
@@ -103,7 +103,7 @@ export function handleEvents(node: NewNode): EventHandlers {
 /** Answers Serf's RPC. A real Serf agent does that itself. */
 export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
   const { config, gossip, scope, signal, components } = node
-  components.add({ warnings: () => rpcWarnings(config) })
+  components.add({ alerts: () => rpcAlerts(config) })
   if (gossip !== undefined) await startRpc(config, { ...node, serf: gossip, agent }, scope, signal)
 }
 
@@ -114,5 +114,5 @@ export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing |
   if (gossip === undefined) return
   pingBalancers(gossip, node, scope)
   const restart = () => agent.restart()
-  components.add({ warnings: followAddress(gossip.local().ip, { ...node, restart }, scope) })
+  components.add({ alerts: followAddress(gossip.local().ip, { ...node, restart }, scope) })
 }

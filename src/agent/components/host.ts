@@ -20,7 +20,7 @@ export async function claimHost(host: HostContext): Promise<void> {
   scope.defer(() => lock.release({ remove: true }))
   claimDirectory('state_dir', state_dir)
   components.add({
-    warnings: () => (isDiskFull(state_dir) ? [{ code: 'disk-full', path: state_dir }] : []),
+    alerts: () => (isDiskFull(state_dir) ? [{ code: 'disk-full', path: state_dir }] : []),
   })
 }
 

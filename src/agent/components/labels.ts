@@ -6,7 +6,7 @@ import {
   DockerProvider,
   followRoutes,
   OtherHosts,
-  routeWarnings,
+  routeAlerts,
   watchContainers,
 } from '../../providers/index.ts'
 import { RouteClaims, SavedRoutes } from '../../routes/index.ts'
@@ -44,9 +44,9 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
   const { tags, serf, keyring, scope, components } = node
   components.add({
     api: { 'GET /v1/routes': () => containers?.forOtherHosts() ?? {} },
-    warnings: () => [
-      ...(containers?.warnings() ?? []),
-      ...routeWarnings(containers, serf, keyring !== undefined),
+    alerts: () => [
+      ...(containers?.alerts() ?? []),
+      ...routeAlerts(containers, serf, keyring !== undefined),
     ],
   })
   if (containers === undefined) return

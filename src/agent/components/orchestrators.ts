@@ -40,5 +40,5 @@ export async function callOrchestrators(
     scope,
   )
   const stop = () => orchestration.stop()
-  components.add({ warnings: () => orchestration.warnings(), prepareToLeave: stop, stop })
+  components.add({ alerts: () => orchestration.alerts(), prepareToLeave: stop, stop })
 }

@@ -35,7 +35,7 @@ export function registerServices(
   scope.defer(new Drains(node).onChange(update))
   services.addDrain(async (service, signal) => (await loading)?.drain(service, signal))
   components.add({
-    warnings: () => registrations?.warnings() ?? [],
+    alerts: () => registrations?.alerts() ?? [],
     stop: async how => {
       if (how === 'stop' || registrations?.hasMoved === true) await registrations?.withdraw()
       await close()

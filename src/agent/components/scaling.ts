@@ -42,7 +42,7 @@ export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | 
         return { counts: 'noted' }
       },
     },
-    warnings: () => scaling.warnings(),
+    alerts: () => scaling.alerts(),
   })
   return scaling
 }

@@ -62,9 +62,9 @@ export function manageServices(
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
     },
-    warnings: () => [
-      ...services.warnings(),
-      ...killedStops.warnings(supervisor.wanted('configuration'), clock.wallMs()),
+    alerts: () => [
+      ...services.alerts(),
+      ...killedStops.alerts(supervisor.wanted('configuration'), clock.wallMs()),
     ],
   })
   return services

@@ -1,6 +1,6 @@
 import { otherBalancers } from '../../cluster/index.ts'
 import { differingSettings, ownSharedSettings, readSharedSettings } from '../../config/index.ts'
-import type { Warning } from '../../messages/index.ts'
+import type { RaisedAlert } from '../../diagnostics/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Generations } from '../apply/generations.ts'
 import type { NodeContext } from './context.ts'
@@ -17,7 +17,7 @@ const BALANCERS_ASKED_MAX = 16
 export function shareSettings(
   { serf, peers, components }: NodeContext,
   { generations, configuring }: { generations: Generations; configuring: Configuring },
-): () => Promise<Warning[]> {
+): () => Promise<RaisedAlert[]> {
   const { balancer } = configuring.inForce
   if (balancer === undefined) return async () => []
   const answer = () =>
@@ -28,7 +28,7 @@ export function shareSettings(
     readSharedSettings(
       await peers.ask(name, 'GET /v1/balancer-settings', {}, { timeoutMs: ANSWER_MS_MAX }),
     )
-  const compare = async (name: string): Promise<Warning[]> => {
+  const compare = async (name: string): Promise<RaisedAlert[]> => {
     // Other alerts name a balancer that does not answer.
     const other = await ask(name).catch(() => undefined)
     const own = other && readSharedSettings(answer())

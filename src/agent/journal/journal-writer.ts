@@ -9,21 +9,21 @@ import {
   VERSION,
 } from '../../base/index.ts'
 import { withoutScaleTags } from '../../cluster/index.ts'
+import { reasonFields, toSentence } from '../../diagnostics/index.ts'
 import {
   type AgentEntry,
   type Journal,
   type MemberEntry,
-  type RecordedMember,
   openJournal,
   type PoolServer,
-  type RecordedReceipt,
   type ReceiptChange,
+  type RecordedMember,
+  type RecordedReceipt,
 } from '../../journal/index.ts'
 import type { DetectionChange, Reason } from '../../pool/index.ts'
 import type { BalancerStatus, CheckChange, ServerStatus } from '../../haproxy/index.ts'
 import { type Engine, isMemberEvent, type SerfEvent, type SerfMember } from '../../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
-import { reasonFields, toSentence } from '../../messages/index.ts'
 
 interface WriterDeps {
   readonly clock: Clock

@@ -8,6 +8,7 @@ import {
   messageOf,
   type Scope,
 } from '../../base/index.ts'
+import type { RaisedAlert } from '../../diagnostics/index.ts'
 import { parseHandler } from '../../handlers/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import {
@@ -19,7 +20,6 @@ import {
 } from '../../serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import type { NodeTags } from '../../cluster/index.ts'
-import type { Warning } from '../../messages/index.ts'
 import { runtimeFacts } from './drivers/runtime-facts.ts'
 
 /** Serf's command `monitor` shows the `lines`. */
@@ -49,7 +49,7 @@ export async function startRpc(
 }
 
 /** Warns if each local user can use Serf's RPC, because it listens on TCP without a key. */
-export function rpcWarnings({ cluster: { rpc, rpc_auth } }: AgentConfig): Warning[] {
+export function rpcAlerts({ cluster: { rpc, rpc_auth } }: AgentConfig): RaisedAlert[] {
   return rpc === false || rpc_auth ? [] : [{ code: 'rpc-open', address: formatAddress(rpc) }]
 }
 

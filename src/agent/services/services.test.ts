@@ -196,23 +196,23 @@ function broken(name: string): ServiceSpec {
   return service(name, 'broken', { command: ['sh', '-c', 'exit 1'], ready: { tcp: 1 } })
 }
 
-test('old services keep running with a warning if a replacement fails, until the next configuration', async () => {
+test('old services keep running with an alert if a replacement fails, until the next configuration', async () => {
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'), service('w2', 'a'))
   const other = supervised.services().find(({ name }) => name === 'w2')?.pid
   services.change([broken('w1'), broken('w2')], {})
   const isQuarantined = (name: string) => expect(stateOf(supervised, name)).toBe('quarantined')
   await vi.waitFor(() => isQuarantined('w1'), PATIENT)
-  const warning = {
+  const alert = {
     code: 'change-waits',
     outdated: ['w2'],
     unready: [{ name: 'w1', reason: 'exit status 1' }],
   }
-  expect(services.warnings()).toEqual([warning])
+  expect(services.alerts()).toEqual([alert])
   expect(logged).toContain('new services are not ready; the old ones keep running until they are')
 
   services.change([broken('w1'), service('w2', 'b'), service('w3', 'b', { port: 3003 })], {})
   await vi.waitFor(() => expect(stateOf(supervised, 'w3')).toBe('ready'), PATIENT)
-  await vi.waitFor(() => expect(services.warnings()).toEqual([warning]), PATIENT)
+  await vi.waitFor(() => expect(services.alerts()).toEqual([alert]), PATIENT)
   expect(supervised.services().find(({ name }) => name === 'w2')).toMatchObject({
     pid: other,
     state: 'ready',
@@ -226,7 +226,7 @@ test('old services keep running with a warning if a replacement fails, until the
   )
   const order = lines().filter(line => !line.startsWith('w3') && !line.endsWith(' a starts'))
   expect(order).toEqual(['w1 a ends', 'w1 c starts', 'w2 a ends', 'w2 c starts'])
-  expect(services.warnings()).toEqual([])
+  expect(services.alerts()).toEqual([])
 })
 
 test('a change continues when a replacement is ready after its second start', async () => {
@@ -249,7 +249,7 @@ test('an outdated service of an earlier agent is not replaced while a new servic
   await first.supervisor.detach()
   const { host: services, supervisor: supervised } = await host(broken('w1'), service('w2', 'b'))
   await vi.waitFor(() => expect(stateOf(supervised, 'w1')).toBe('quarantined'), PATIENT)
-  await vi.waitFor(() => expect(services.warnings()).toHaveLength(1), PATIENT)
+  await vi.waitFor(() => expect(services.alerts()).toHaveLength(1), PATIENT)
   expect([stateOf(supervised, 'w2'), lines().includes('w2 a ends')]).toEqual(['ready', false])
   services.change([service('w1', 'b'), service('w2', 'b')], {})
   await vi.waitFor(() => expect(lines()).toContain('w2 b starts'), PATIENT)

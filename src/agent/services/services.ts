@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { NotFoundError, type PlanReport, type RequestOf, type RolloutReport } from '../../api/index.ts'
 import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/index.ts'
+import { logWithSentences, type RaisedAlert, toSentence } from '../../diagnostics/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import {
@@ -24,7 +25,6 @@ import {
   untilStarted,
 } from '../../cluster/index.ts'
 import type { KeptLines } from '../../logs/index.ts'
-import { logWithSentences, toSentence, type Warning } from '../../messages/index.ts'
 import {
   envFileChanges,
   rolloutOf,
@@ -159,15 +159,15 @@ export class HostServices {
     this.#scaledRestarts = new ScaledRestarts(deps)
   }
 
-  warnings(): Warning[] {
-    const warnings = [...this.#leavingServices.warnings.values()]
+  alerts(): RaisedAlert[] {
+    const alerts = [...this.#leavingServices.alerts.values()]
     const blocked = this.#deps.supervisor.blockedChange()
-    if (blocked === undefined) return warnings
+    if (blocked === undefined) return alerts
     const unready = blocked.failed.map(({ name, failure }) => ({
       name,
       reason: failure && toSentence(failure.reason),
     }))
-    return [...warnings, { code: 'change-waits', outdated: blocked.outdated, unready }]
+    return [...alerts, { code: 'change-waits', outdated: blocked.outdated, unready }]
   }
 
   /** Returns what a new configuration would change. */
@@ -400,13 +400,13 @@ export class HostServices {
     )
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)
-      const warning = this.#leavingServices.warnings.get(name)
+      const alert = this.#leavingServices.alerts.get(name)
       return rolloutOf(name, {
         serf,
         peers,
         clock,
         instances,
-        warning,
+        alert,
         course: this.#leavingServices.courses.get(name),
       })
     }

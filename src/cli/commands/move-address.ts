@@ -5,8 +5,8 @@ import {
   NotFoundError,
   RefusedError,
 } from '../../api/index.ts'
-import { ipFromBytes, ipToBytes, parseDuration } from '../../base/index.ts'
-import { joinNames, toSentence } from '../../messages/index.ts'
+import { ipFromBytes, ipToBytes, joinNames, parseDuration } from '../../base/index.ts'
+import { addressSentence } from '../../vip/sentences.ts'
 import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
 import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
@@ -131,7 +131,7 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
     )
   const [first] = active
   if (first !== undefined && active.length === 1) return first
-  const problem = toSentence(
+  const problem = addressSentence(
     first === undefined
       ? { code: 'vip-none-active', ip }
       : { code: 'vip-two-active', ip, active, agoMs: 0 },

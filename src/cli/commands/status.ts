@@ -3,12 +3,12 @@ import {
   type AgentStatus,
   apiRequest,
   type CertificateReport,
-  summaryLine,
   type SinkReport,
   type Summary,
+  summaryLine,
 } from '../../api/index.ts'
 import { formatAge, isAtLeast, messageOf } from '../../base/index.ts'
-import { addressBalancerText, addressRole } from '../../messages/index.ts'
+import { addressBalancerText, addressRole } from '../../vip/sentences.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'

@@ -1,6 +1,13 @@
 import type { Deps, Scope } from '../../base/index.ts'
 import { type AgentConfig, watchAddress } from '../../config/index.ts'
-import type { AddressWarning } from '../../messages/index.ts'
+
+/** A setting has an address that this host has lost. */
+export interface AddressAlert {
+  readonly code: 'address-gone'
+  readonly place: string
+  readonly ip: string
+  readonly present: string
+}
 
 interface FollowDeps extends Omit<Deps, 'random'> {
   readonly readConfig: () => AgentConfig
@@ -11,25 +18,25 @@ interface FollowDeps extends Omit<Deps, 'random'> {
 /**
  * Restarts the agent when the host's address changes, unless the next agent would use the old one, too.
  * @param ip the address that other members use for this one
- * @returns the warnings for that case
+ * @returns the alerts for that case
  */
 export function followAddress(
   ip: string,
   { clock, log, readConfig, restart }: FollowDeps,
   scope: Scope,
-): () => AddressWarning[] {
-  let warnings: AddressWarning[] = []
+): () => AddressAlert[] {
+  let alerts: AddressAlert[] = []
   const onLook = (ips: readonly string[]) => {
-    warnings = []
+    alerts = []
     const present = ips.find(own => !isShared(own, readConfig))
     if (present === undefined) return
     const place = settingWith(ip, readConfig)
-    if (place !== undefined) return void warnings.push({ code: 'address-gone', place, ip, present })
+    if (place !== undefined) return void alerts.push({ code: 'address-gone', place, ip, present })
     log.info({ from: ip, to: present }, 'this host has another address; the agent starts anew')
     restart()
   }
   watchAddress(ip, onLook, clock, scope)
-  return () => warnings
+  return () => alerts
 }
 
 /** The shared address of a balancer belongs to another host after the next move. */

@@ -1,8 +1,8 @@
 import { InvalidAnswerError, KeyNeededError, PeerUnreachableError } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
-import type { Warning } from '../../messages/index.ts'
+import type { ClusterAlert } from '../sentences.ts'
 
-type CannotAsk = Extract<Warning, { code: 'cannot-ask' }>
+type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>
 
 /** The capability that needs a request. */
 export type Purpose = CannotAsk['purpose']
@@ -12,10 +12,10 @@ const WARN_AFTER_MS = 30_000
 /** A node that nobody has asked for this long is no longer needed. */
 const FORGET_AFTER_MS = 60_000
 
-/** Nobody sees the error of a request in the background. This class turns such errors into warnings. */
+/** Nobody sees the error of a request in the background. This class turns such errors into alerts. */
 export class Outages {
   readonly #clock: Pick<Clock, 'nowMs'>
-  readonly #outages = new Map<string, { warning: CannotAsk; warnsAtMs: number; lastMs: number }>()
+  readonly #outages = new Map<string, { alert: CannotAsk; warnsAtMs: number; lastMs: number }>()
 
   constructor(clock: Pick<Clock, 'nowMs'>) {
     this.#clock = clock
@@ -33,15 +33,15 @@ export class Outages {
     const lastMs = this.#clock.nowMs()
     this.#forgetOld()
     const warnsAtMs = this.#outages.get(key)?.warnsAtMs ?? lastMs + (lacksKey ? 0 : WARN_AFTER_MS)
-    const warning = { code: 'cannot-ask', purpose, node, problem: failure.message } as const
-    this.#outages.set(key, { warning, warnsAtMs, lastMs })
+    const alert = { code: 'cannot-ask', purpose, node, problem: failure.message } as const
+    this.#outages.set(key, { alert, warnsAtMs, lastMs })
   }
 
-  /** Returns at most one warning for each purpose. */
-  warnings(): Warning[] {
+  /** Returns at most one alert for each purpose. */
+  alerts(): ClusterAlert[] {
     this.#forgetOld()
     const due = [...this.#outages.values()].filter(({ warnsAtMs, lastMs }) => lastMs >= warnsAtMs)
-    return [...new Map(due.map(({ warning }) => [warning.purpose, warning])).values()]
+    return [...new Map(due.map(({ alert }) => [alert.purpose, alert])).values()]
   }
 
   #forgetOld(): void {

@@ -93,24 +93,24 @@ test('a node that hangs, is gone or is unknown fails by itself', async () => {
   })
 })
 
-test('a request in the background causes a warning at once if it lacks the key', async () => {
+test('a request in the background causes an alert at once if it lacks the key', async () => {
   await using scope = new Scope()
   const { peers } = await twoAgents(scope, {}, {})
   await peers.askEach(['b'], 'GET /v1/version', {}, { purpose: 'scale' })
-  expect(peers.warnings()).toMatchObject([{ code: 'cannot-ask', purpose: 'scale', node: 'b' }])
+  expect(peers.alerts()).toMatchObject([{ code: 'cannot-ask', purpose: 'scale', node: 'b' }])
 })
 
-test('a closed port causes a warning after 30 s, until the node is no longer asked', async () => {
+test('a closed port causes an alert after 30 s, until the node is no longer asked', async () => {
   await using scope = new Scope()
   const { peers, time } = await twoAgents(scope, { 'GET /v1/version': () => ({ version: '1' }) })
-  const warningsAfterAsking = async (atMs: number) => {
+  const alertsAfterAsking = async (atMs: number) => {
     time.nowMs = atMs
     await peers.askEach(['gone', 'b'], 'GET /v1/version', {}, { purpose: 'scale' })
-    return peers.warnings()
+    return peers.alerts()
   }
-  expect(await warningsAfterAsking(0)).toEqual([])
-  expect(await warningsAfterAsking(29_000)).toEqual([])
-  expect(await warningsAfterAsking(30_000)).toMatchObject([{ node: 'gone' }])
+  expect(await alertsAfterAsking(0)).toEqual([])
+  expect(await alertsAfterAsking(29_000)).toEqual([])
+  expect(await alertsAfterAsking(30_000)).toMatchObject([{ node: 'gone' }])
   time.nowMs = 91_000
-  expect(peers.warnings()).toEqual([])
+  expect(peers.alerts()).toEqual([])
 })

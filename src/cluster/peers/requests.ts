@@ -28,7 +28,7 @@ import {
   type Log,
   withTimeout,
 } from '../../base/index.ts'
-import type { Warning } from '../../messages/index.ts'
+import type { ClusterAlert } from '../sentences.ts'
 import { Outages, type Purpose } from './outages.ts'
 
 const ASKED_AT_ONCE_MAX = 16
@@ -40,7 +40,7 @@ const PAUSES_MAX = 1_000
 export interface AskEachOptions<Answer> extends AskOptions {
   /** Gets each answer at once, without a wait for slower nodes. If it throws, that is the node's failure. */
   readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
-  /** For a request in the background. If a node cannot be asked for long, or the key is missing, `warnings` says so. */
+  /** For a request in the background. If a node cannot be asked for long, or the key is missing, `alerts` says so. */
   readonly purpose?: Purpose | undefined
 }
 
@@ -68,7 +68,7 @@ export interface PeerRequests {
     request: RequestOf<E>,
     options?: AskEachOptions<AnswerOf<E>>,
   ): Promise<Replies<AnswerOf<E>>>
-  warnings(): Warning[]
+  alerts(): ClusterAlert[]
 }
 
 interface RequestDeps {
@@ -108,7 +108,7 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
         for (const node of nodes) outages.note(purpose, node, replies.failures.get(node))
       return replies
     },
-    warnings: () => outages.warnings(),
+    alerts: () => outages.alerts(),
   }
 }
 

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { FACTS, raised, withFacts } from '../../../test/support/sample-facts.ts'
-import { isAtLeast } from '../../base/index.ts'
-import { MISSING } from '../../messages/index.ts'
+import { isAtLeast, MISSING } from '../../base/index.ts'
 import type { AddressProblem } from '../../vip/index.ts'
 import { ImpactTracker } from '../report/impact.ts'
 import { summaryOf } from '../report/summary.ts'

@@ -1,8 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import type { Level } from '../../base/index.ts'
-import { MISSING } from '../../messages/index.ts'
+import { type Level, MISSING } from '../../base/index.ts'
 import type { ServiceFacts } from './facts.ts'
 import { type Alert, causeOf, fromRaised, nextStepOf, sentenceOf } from './alert.ts'
 import { alertsOf } from './alerts.ts'
@@ -24,6 +23,7 @@ import {
   type Otherwise,
   POOL,
   probe,
+  raised,
   record,
   server,
   SERVER,
@@ -32,7 +32,6 @@ import {
   TRAFFIC,
   withFacts,
   withRandomSentences,
-  raised,
 } from '../../../test/support/sample-facts.ts'
 import { toShared } from './groups.ts'
 import { ALERT_TYPES, type Code } from './types/table.ts'
@@ -740,7 +739,7 @@ test('a pool counts servers whose service is not ready', () => {
 
 test('a setting that the template lacks is reported, but is not an error', () => {
   const facts = withFacts(balancer({ missingSettings: [{ setting: 'check', servers: ['web/a'] }] }))
-  expect(codesOf(alertsOf(facts))).toEqual(['missing-setting warning'])
+  expect(codesOf(alertsOf(facts))).toEqual(['missing-setting alert'])
   expect(sentenceOf(alertsOf(facts)[0] as Alert)).toMatch(/^check is missing for web\/a: /)
 })
 
@@ -783,7 +782,7 @@ test('the worst alert of a node comes first, and an unknown name has no alerts',
     ...raised(BACK),
     servers: [DOWN, { ...SERVER, name: 'web-3' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'rolled-back warning'])
+  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'rolled-back alert'])
   expect(alertsOf({ ...FACTS, searchTerm: 'nobody', members: [], servers: [] })).toEqual([])
 })
 

@@ -12,11 +12,12 @@ import type {
 } from '../../api/index.ts'
 import type { Endpoint } from '../../cluster/index.ts'
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
-import type { BalancerProblem, Warning } from '../../messages/index.ts'
+import type { BalancerProblem } from '../../haproxy/sentences.ts'
 import type { Detection, Source } from '../../pool/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
 import type { Replicas } from '../../scaling/index.ts'
 import type { RequestAlert } from './request-alert.ts'
+import type { ModuleAlert } from './types/raised.ts'
 
 /** A service, as the agent of its host sees it. */
 export type ServiceFacts = HostServiceFacts & {
@@ -44,7 +45,7 @@ export type EnvironmentFacts = HostEnvironment & { readonly node: string }
 export type ReportedAlert = SharedAlert & { readonly node: string }
 
 /** An alert that a part of this agent has raised: a code with its fields. */
-export type RaisedAlert = Warning | RequestAlert
+export type RaisedAlert = ModuleAlert | RequestAlert
 
 /** The facts that one agent knows without asking others. */
 export interface AgentFacts {

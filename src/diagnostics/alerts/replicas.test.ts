@@ -9,9 +9,8 @@ import {
   SERVICE,
   withFacts,
 } from '../../../test/support/sample-facts.ts'
-import { isAtLeast } from '../../base/index.ts'
+import { isAtLeast, MISSING } from '../../base/index.ts'
 import { shareTags } from '../../cluster/index.ts'
-import { MISSING } from '../../messages/index.ts'
 import { emptyShare, type Peer, type Share } from '../../placement/index.ts'
 import type { Demand } from '../../scaling/index.ts'
 import { replicasIn } from '../../scaling/replicas.ts'

@@ -3,8 +3,7 @@
  * Alerts only explain it, unless they prove that requests cannot arrive.
  */
 import type { Status } from '../../api/index.ts'
-import { formatCount } from '../../base/index.ts'
-import { say } from '../../messages/index.ts'
+import { formatCount, say } from '../../base/index.ts'
 import { assumedAlert } from '../alerts/alerts.ts'
 import { RECENT_MS, titleOf } from '../alerts/cases.ts'
 import { byImpact, type Impact, IMPACTS } from '../alerts/impacts.ts'

@@ -1,4 +1,5 @@
 /** Makes the parts of the report from the facts and alerts of `muster doctor`. */
+import type { CertificateMessage } from '../../acme/sentences.ts'
 import type {
   ReportAddress,
   ReportBalancer,
@@ -9,19 +10,19 @@ import type {
   ReportRoute,
   ReportServer,
 } from '../../api/index.ts'
-import { formatCount, groupBy, isAtLeast, parseHostPort } from '../../base/index.ts'
+import {
+  formatCount,
+  groupBy,
+  ifKnown,
+  isAtLeast,
+  joinNames,
+  parseHostPort,
+  say,
+} from '../../base/index.ts'
 import { isBalancer } from '../../cluster/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
-import {
-  addressBalancerText,
-  addressRole,
-  addressUseText,
-  type CertificateMessage,
-  ifKnown,
-  joinNames,
-  say,
-} from '../../messages/index.ts'
 import { NO_SITE_POOL } from '../../pool/index.ts'
+import { addressBalancerText, addressRole, addressUseText } from '../../vip/sentences.ts'
 import { type Case, isOff, makeCases, poolsOf, titleOf } from '../alerts/cases.ts'
 import type { DrainFacts, Facts, RaisedAlert } from '../alerts/facts.ts'
 import { type Alert, isStarting, sentenceOf } from '../alerts/alert.ts'

@@ -9,7 +9,6 @@ import {
   type TrafficSample,
 } from '../../api/index.ts'
 import { groupBy, sleep, sumOf } from '../../base/index.ts'
-import { type Absence, absenceText } from '../../messages/index.ts'
 import {
   addTo,
   countUpTo,
@@ -24,6 +23,7 @@ import {
   type Series,
 } from '../../metrics/index.ts'
 import { askBalancer, type AskDeps, askForFigures, otherBalancersOf } from '../traffic/ask-balancers.ts'
+import { type Absence, absenceText } from '../traffic/sentences.ts'
 import { type AllFigures, failuresOf, historyOf } from '../traffic/site-figures.ts'
 import { addTally, ALL, count, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
 import {

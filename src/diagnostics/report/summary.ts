@@ -1,7 +1,6 @@
 /** Makes the summary of the site from what each balancer says of its users. */
 import { EVIDENCE, type Summary } from '../../api/index.ts'
-import { formatAge, formatCount, sumOf } from '../../base/index.ts'
-import { ifKnown, say, utc } from '../../messages/index.ts'
+import { formatAge, formatCount, ifKnown, say, sumOf, utc } from '../../base/index.ts'
 import { inSentence } from '../alerts/groups.ts'
 import { byImpact, IMPACTS } from '../alerts/impacts.ts'
 import type { Evidence } from '../traffic/traffic-watch.ts'

@@ -8,8 +8,8 @@ import {
 } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
 import { isBalancer, type PeerRequests } from '../../cluster/index.ts'
-import { type Absence, absenceText } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
+import { type Absence, absenceText } from './sentences.ts'
 import type { AllFigures } from './site-figures.ts'
 import { type FigureQuery, OwnFigures } from './traffic-store.ts'
 

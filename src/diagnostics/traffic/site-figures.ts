@@ -8,8 +8,9 @@ import type {
   MissingBalancer,
 } from '../../api/index.ts'
 import { groupBy, sumOf } from '../../base/index.ts'
-import { failureText, type FigureLack, gapText, lackText } from '../../messages/index.ts'
 import { countUpTo, mergeFailures, percentilesOf } from '../../metrics/index.ts'
+import { failureText } from '../../metrics/sentences.ts'
+import { type FigureLack, gapText, lackText } from './sentences.ts'
 import { addTally, ALL, emptyTally, POOLS_MAX, type Slot, startOfStep, type Tally } from './slot.ts'
 import { type FigureQuery, type OwnFigures, STEPS } from './traffic-store.ts'
 

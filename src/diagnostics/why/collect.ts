@@ -3,6 +3,7 @@ import type { AddressReport, DrainReport, HistoryRecord, HostFacts } from '../..
 import { type Clock, deferred, formatAddress, ipToBytes } from '../../base/index.ts'
 import { addressUseOf } from '../../drain/index.ts'
 import type { ServerStatus } from '../../haproxy/index.ts'
+import { toBalancerProblem } from '../../haproxy/sentences.ts'
 import type { JournalQuery } from '../../journal/index.ts'
 import { appliesTo, memberOf, SERVER_NAME, toNamedServer } from '../../pool/index.ts'
 import { findReplicas } from '../../scaling/index.ts'
@@ -22,7 +23,6 @@ import type {
   Facts,
   MemberFacts,
 } from '../alerts/facts.ts'
-import { toBalancerProblem } from '../../messages/index.ts'
 import { environmentsOf, localFacts } from './local-facts.ts'
 import { runsServices } from './other-agents.ts'
 import { findSites } from './site-search.ts'
@@ -103,9 +103,9 @@ export async function collectFacts(
     balancer: balancerFacts,
     cluster: clusterFacts(sources),
     raised: [
-      ...serf.warnings(),
+      ...serf.alerts(),
       ...sources.raised(),
-      ...(isQuick ? [] : sources.keyWarnings()),
+      ...(isQuick ? [] : sources.keyAlerts()),
       ...differences,
     ],
     reported: [

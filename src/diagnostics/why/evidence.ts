@@ -6,8 +6,10 @@ import {
   type WhyEvidence,
   type WhyFact,
 } from '../../api/index.ts'
+import { toOneLine } from '../../base/index.ts'
 import type { Detection } from '../../pool/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
+import { addressBalancerText, addressRole } from '../../vip/sentences.ts'
 import { addressesIn } from '../alerts/addresses.ts'
 import { fromRaised, sentenceOf } from '../alerts/alert.ts'
 import type {
@@ -18,8 +20,8 @@ import type {
   ServerFacts,
   ServiceFacts,
 } from '../alerts/facts.ts'
-import { addressBalancerText, addressRole, toOneLine, toSentence } from '../../messages/index.ts'
 import { findReplicas, type Replicas } from '../../scaling/index.ts'
+import { toSentence } from '../alerts/to-sentence.ts'
 import { scaleReport } from './scale.ts'
 
 /** A longer list of servers, services or members shows only those with a problem. */

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
 import type { SinkStatus } from '../../logs/index.ts'
-import { toSentence } from '../../messages/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
+import { toSentence } from '../alerts/to-sentence.ts'
 import { SinkWatch } from './sinks.ts'
 
 const WELL: SinkStatus = {

@@ -1,9 +1,17 @@
 /** Shows how the sinks of `log.ship` are doing: those of this host, and on a balancer those of all hosts. */
 import type { HostFacts, SinkReport } from '../../api/index.ts'
-import { type Clock, formatAge, formatBytes, formatCount, groupBy, sumOf } from '../../base/index.ts'
+import {
+  type Clock,
+  formatAge,
+  formatBytes,
+  formatCount,
+  groupBy,
+  say,
+  sumOf,
+} from '../../base/index.ts'
 import type { SinkStatus } from '../../logs/index.ts'
-import { say, type SinkWarning } from '../../messages/index.ts'
 import type { Engine } from '../../serf/index.ts'
+import type { SinkAlert } from '../alerts/types/sinks.ts'
 import type { OtherAgents } from './other-agents.ts'
 
 interface Deps {
@@ -24,7 +32,7 @@ const FAILING_MS_MIN = 30_000
 /** A sink that has never taken a line probably has a wrong setting, and somebody waits to hear that. */
 const FIRST_FAILING_MS_MIN = 3_000
 const BEHIND_MS_MIN = 60_000
-/** Lost and rejected lines are a warning for this long. Their counts stay in `status`. */
+/** Lost and rejected lines are an alert for this long. Their counts stay in `status`. */
 const LOSS_WARNING_MS = 3_600_000
 
 export class SinkWatch {
@@ -45,14 +53,14 @@ export class SinkWatch {
   reports(): SinkReport[] {
     return this.#all().map(sink => ({
       ...sink,
-      needsLook: warningsOf([sink]).length > 0,
+      needsLook: alertsOf([sink]).length > 0,
       note: noteOf(sink),
     }))
   }
 
-  /** Returns one warning for all hosts that have the same trouble with a sink. */
-  alerts(): SinkWarning[] {
-    return [...groupBy(this.#all(), ({ sink }) => sink).values()].flatMap(warningsOf)
+  /** Returns one alert for all hosts that have the same trouble with a sink. */
+  alerts(): SinkAlert[] {
+    return [...groupBy(this.#all(), ({ sink }) => sink).values()].flatMap(alertsOf)
   }
 
   #all(): HostSink[] {
@@ -82,16 +90,14 @@ export class SinkWatch {
   }
 }
 
-/** @param hosts the same sink on several hosts. A warning has the words of the first one with that trouble */
-function warningsOf(hosts: readonly HostSink[]): SinkWarning[] {
-  const warnings: SinkWarning[] = []
-  const add = (has: (sink: HostSink) => boolean, make: (found: Found) => SinkWarning) => {
+/** @param hosts the same sink on several hosts. An alert has the words of the first one with that trouble */
+function alertsOf(hosts: readonly HostSink[]): SinkAlert[] {
+  const alerts: SinkAlert[] = []
+  const add = (has: (sink: HostSink) => boolean, make: (found: Found) => SinkAlert) => {
     const all = hosts.filter(has)
     const [first] = all
     if (first !== undefined)
-      warnings.push(
-        make({ first, all, about: { sink: first.sink, hosts: all.map(({ host }) => host) } }),
-      )
+      alerts.push(make({ first, all, about: { sink: first.sink, hosts: all.map(({ host }) => host) } }))
   }
   add(isFailing, ({ first: { failure }, about }) => ({ code: 'sink-fails', ...about, ...failure }))
   add(
@@ -116,13 +122,13 @@ function warningsOf(hosts: readonly HostSink[]): SinkWarning[] {
       problem: first.rejected?.reason,
     }),
   )
-  return warnings
+  return alerts
 }
 
 interface Found {
   readonly first: HostSink
   readonly all: readonly HostSink[]
-  readonly about: Pick<SinkWarning, 'sink' | 'hosts'>
+  readonly about: Pick<SinkAlert, 'sink' | 'hosts'>
 }
 
 function isFailing({ failure, shippedRecords }: ToldStatus): boolean {

@@ -1,3 +1,4 @@
+import type { CertificateMessage } from '../../acme/sentences.ts'
 import type {
   AddressReport,
   DrainReport,
@@ -6,6 +7,7 @@ import type {
   SinkReport,
 } from '../../api/index.ts'
 import type { Clock, Log } from '../../base/index.ts'
+import type { BalancerProblem } from '../../haproxy/sentences.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
 import type { Overview } from '../../scaling/index.ts'
@@ -15,7 +17,6 @@ import type { BalancerSettings } from '../../config/index.ts'
 import type { BalancerDrains } from '../../drain/index.ts'
 import type { Balancer, BalancerStatus, ServerStatistics } from '../../haproxy/index.ts'
 import type { Metrics } from '../../metrics/index.ts'
-import type { BalancerProblem, CertificateMessage, Warning } from '../../messages/index.ts'
 import type { AddressStatus } from '../../vip/index.ts'
 import type { RaisedAlert, ReportedAlert } from '../alerts/facts.ts'
 import type { OtherAgents } from './other-agents.ts'
@@ -68,7 +69,7 @@ export interface Sources {
   /** Returns the error in the configuration files that prevents applying them, if any. */
   readonly fileProblem: () => Promise<BalancerProblem | undefined>
   /** Asks the other balancers, and warns of those with other settings. Never throws. */
-  readonly compareSettings: () => Promise<Warning[]>
+  readonly compareSettings: () => Promise<RaisedAlert[]>
   /** Reads the configuration files, and warns if they have other keys than this agent. */
-  readonly keyWarnings: () => Warning[]
+  readonly keyAlerts: () => RaisedAlert[]
 }

@@ -61,7 +61,7 @@ function sources(...others: SerfMember[]): Sources {
   const serf = {
     local: () => LB,
     members: () => [LB, ...others],
-    warnings: () => [],
+    alerts: () => [],
     state: () => 'alive',
   }
   const peers = {
@@ -96,7 +96,7 @@ function sources(...others: SerfMember[]): Sources {
     },
     certificates: () => [],
     sinks: () => [],
-    keyWarnings: () => [],
+    keyAlerts: () => [],
     compareSettings: async () => [],
     addresses: () => [],
     askForAddresses: async () => [],
@@ -130,12 +130,12 @@ test.each([
   ['a balancer', sources()],
   ['a host without a balancer', { ...sources(), balancer: undefined }],
 ])('the status of %s no longer shows an error in the files after its correction', async (_, host) => {
-  let warnings: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
+  let raised: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
   const fileProblem = async () => {
-    warnings = [] // as `Configuring` does if the files have the configuration in force
+    raised = [] // as `Configuring` does if the files have the configuration in force
     return undefined
   }
-  const { alerts } = await quickReport({ ...host, raised: () => warnings, fileProblem })
+  const { alerts } = await quickReport({ ...host, raised: () => raised, fileProblem })
   expect(alerts.map(({ code }) => code)).not.toContain('config-invalid')
 })
 

@@ -1,6 +1,6 @@
 /** Reads one entry of Consul's `/v1/health/service`. Pure. */
 import * as z from 'zod'
-import { quoteLine } from '../../messages/index.ts'
+import { quoteLine } from '../../base/index.ts'
 import type { Entry } from '../registry.ts'
 
 /** Fails while the other agents of Consul do not reach the node's agent. */

@@ -1,5 +1,4 @@
-import { JobQueue, messageOf, type Scope, sleep } from '../../base/index.ts'
-import { quoteLine } from '../../messages/index.ts'
+import { JobQueue, messageOf, quoteLine, type Scope, sleep } from '../../base/index.ts'
 import type { From } from '../../pool/schema.ts'
 import type { PoolContext, Provider } from '../provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'

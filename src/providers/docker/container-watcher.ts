@@ -33,7 +33,7 @@ import {
 } from '../../routes/index.ts'
 import type { ServiceEndpoint } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { Warning } from '../../messages/index.ts'
+import type { ProviderAlert } from '../sentences.ts'
 import {
   type ContainerServer,
   describe,
@@ -212,7 +212,7 @@ export class ContainerWatcher {
     return { version: createHash('sha256').update(text).digest('hex').slice(0, 6), ...all }
   }
 
-  warnings(): Warning[] {
+  alerts(): ProviderAlert[] {
     const aboutLabels = this.containers()
       .filter(({ notes }) => notes.length > 0)
       .map(

@@ -1,6 +1,6 @@
-import type { Warning } from '../../messages/index.ts'
 import type { MemberContainers, RouteClaims } from '../../routes/index.ts'
 import type { Listing, Provider } from '../provider.ts'
+import type { ProviderAlert } from '../sentences.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { OtherHosts } from './other-hosts.ts'
 
@@ -41,8 +41,8 @@ export class DockerProvider implements Provider {
     return [{ member: this.#node, isAlive: true, containers }, ...this.others.containers()]
   }
 
-  warnings(): Warning[] {
-    return this.others.warnings()
+  alerts(): ProviderAlert[] {
+    return this.others.alerts()
   }
 
   onChange(listener: (causes: []) => void): () => void {

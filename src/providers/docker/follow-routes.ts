@@ -2,10 +2,10 @@ import type { AnswerOf } from '../../api/index.ts'
 import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../base/index.ts'
 import { HostContainers } from '../../routes/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
+import type { ProviderAlert } from '../sentences.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { DockerProvider } from './docker-provider.ts'
 import { otherBalancers, type PeerRequests, routesVersionIn } from '../../cluster/index.ts'
-import type { Warning } from '../../messages/index.ts'
 
 /** HAProxy or another agent may be restarting. */
 const RETRY_MS = 5_000
@@ -77,11 +77,11 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
 }
 
 /** Says that balancers of other hosts cannot learn the host names in labels, if there are any. */
-export function routeWarnings(
+export function routeAlerts(
   containers: ContainerWatcher | undefined,
   serf: Pick<Engine, 'local' | 'members'>,
   hasRingKey: boolean,
-): Warning[] {
+): ProviderAlert[] {
   const hasRoutes = (containers?.routes()?.length ?? 0) > 0
   return hasRoutes && !hasRingKey && otherBalancers(serf).length > 0
     ? [{ code: 'routes-without-key' }]
@@ -96,7 +96,7 @@ function noteMember(
 ): boolean {
   const { others } = docker
   const tag = routesVersionIn(tags)
-  const ignore = (problem?: Warning) => {
+  const ignore = (problem?: ProviderAlert) => {
     forget(name, docker)
     others.setProblem(name, problem)
   }

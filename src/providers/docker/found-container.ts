@@ -7,7 +7,6 @@ import {
   type InspectedImage,
   type ListedContainer,
 } from '../../docker/index.ts'
-import type { ContainerReason } from '../../messages/index.ts'
 import {
   type LabeledContainer,
   type LabeledServer,
@@ -21,6 +20,7 @@ import {
   type Site,
   TEXT_CHARS_MAX,
 } from '../../routes/index.ts'
+import type { ContainerReason } from '../../routes/sentences.ts'
 
 /** The part of a container that only changes with its name. */
 export interface Known {

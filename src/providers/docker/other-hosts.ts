@@ -1,10 +1,10 @@
 import * as z from 'zod'
 import { Listeners, type Log, messageOf, StateFile } from '../../base/index.ts'
 import { isHostLocal } from '../../cluster/index.ts'
-import type { Warning } from '../../messages/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { HostContainers, type MemberContainers } from '../../routes/index.ts'
 import type { Engine } from '../../serf/index.ts'
+import type { ProviderAlert } from '../sentences.ts'
 
 const Saved = z.array(z.tuple([z.string(), HostContainers]))
 
@@ -16,7 +16,7 @@ export class OtherHosts {
   readonly #changes: Listeners
   #told = new Map<string, HostContainers>()
   /** Why members cannot be asked, by name. */
-  readonly #problems = new Map<string, Warning>()
+  readonly #problems = new Map<string, ProviderAlert>()
 
   constructor(serf: Pick<Engine, 'local' | 'members'>, path: string, log: Log) {
     this.#serf = serf
@@ -59,12 +59,12 @@ export class OtherHosts {
   }
 
   /** @param problem undefined: the member does not need to be asked now */
-  setProblem(member: string, problem?: Warning): void {
+  setProblem(member: string, problem?: ProviderAlert): void {
     if (problem === undefined) this.#problems.delete(member)
     else this.#problems.set(member, problem)
   }
 
-  warnings(): Warning[] {
+  alerts(): ProviderAlert[] {
     return [...this.#problems.values()]
   }
 

@@ -1,7 +1,6 @@
 /** Talks to the JSON gateway of etcd 3.4 or newer. Its numbers are texts, and it leaves defaults out. */
 import * as z from 'zod'
-import type { Clock } from '../../base/index.ts'
-import { quoteLine } from '../../messages/index.ts'
+import { type Clock, quoteLine } from '../../base/index.ts'
 import { HttpClient, StatusError } from '../../outbound/index.ts'
 import { ENTRIES_MAX } from '../entries.ts'
 import type { RegistryAccess } from '../provider.ts'

@@ -2,10 +2,10 @@ import { type Clock, Listeners, type Log, type Scope } from '../../base/index.ts
 import { mayHaveServers } from '../../cluster/index.ts'
 import type { BalancerSettings, Cause } from '../../haproxy/index.ts'
 import type { Memberlist } from '../../memberlist/index.ts'
-import type { Warning } from '../../messages/index.ts'
 import { memberOf, type NamedServer } from '../../pool/index.ts'
 import { type Engine, isMemberEvent, type SerfEvent } from '../../serf/index.ts'
 import type { Provider, ServerList } from '../provider.ts'
+import type { ProviderAlert } from '../sentences.ts'
 import { MemberPings } from './member-pings.ts'
 import { livenessOf, type LoopbackOf, ServerView } from './servers.ts'
 
@@ -78,8 +78,8 @@ export class GossipProvider implements Provider {
     return this.#changes.add(listener)
   }
 
-  warnings(): Warning[] {
-    return this.#pings?.warnings() ?? []
+  alerts(): ProviderAlert[] {
+    return this.#pings?.alerts() ?? []
   }
 
   configure(settings: BalancerSettings): void {

@@ -8,15 +8,15 @@ import {
 } from '../../base/index.ts'
 import type { PingResult } from '../../memberlist/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
+import type { AdmissionRefusal } from '../../routes/sentences.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { isContainerAgent } from '../../cluster/index.ts'
-import type { AdmissionRefusal } from '../../messages/index.ts'
 
 /** The pause between two pings. It grows with the silence: after 100 s it is the maximum. */
 const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
-/** One lost packet is no reason for a warning. */
+/** One lost packet is no reason for an alert. */
 const WARN_AFTER_MS = 3_000
 
 interface PingsDeps {
@@ -85,7 +85,7 @@ export class MemberPings {
     return (pinged.hasFailed ? pinged.last === 'answered' : pinged.isConfirmed) ? 'answers' : 'silent'
   }
 
-  warnings(): AdmissionRefusal[] {
+  alerts(): AdmissionRefusal[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...this.#members]
       .filter(

@@ -1,7 +1,6 @@
 /** The deployment behind a service. */
 import * as z from 'zod'
-import type { Clock } from '../../base/index.ts'
-import { joinNames } from '../../messages/index.ts'
+import { type Clock, joinNames } from '../../base/index.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import type { KubernetesApi } from './api.ts'
 import { Service } from './slices.ts'

@@ -2,8 +2,7 @@
 import { dirname, resolve } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { hasCode } from '../../base/index.ts'
-import { quoteLine } from '../../messages/index.ts'
+import { hasCode, quoteLine } from '../../base/index.ts'
 import { readSmallFile, readToken, type Tls } from '../../outbound/index.ts'
 
 /** A cluster, and who the agent is there. */

@@ -1,7 +1,6 @@
 /** The provider `kubernetes`: the endpoints of a service, from its EndpointSlices. */
 import * as z from 'zod'
-import type { Clock } from '../../base/index.ts'
-import { quoteLine } from '../../messages/index.ts'
+import { type Clock, quoteLine } from '../../base/index.ts'
 import type { From } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import type { Entries, Registry } from '../registry.ts'

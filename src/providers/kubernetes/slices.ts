@@ -1,6 +1,6 @@
 /** Turns a service and its EndpointSlices into entries. Pure. */
 import * as z from 'zod'
-import { joinNames, quoteLine } from '../../messages/index.ts'
+import { joinNames, quoteLine } from '../../base/index.ts'
 import type { Entries, Entry } from '../registry.ts'
 
 export const Service = z.object({

@@ -1,6 +1,5 @@
 import * as z from 'zod'
-import type { Clock } from '../../base/index.ts'
-import { joinNames, quoteLine } from '../../messages/index.ts'
+import { type Clock, joinNames, quoteLine } from '../../base/index.ts'
 import { StatusError } from '../../outbound/index.ts'
 import { hasTags } from '../instances.ts'
 import type { Workload, WorkloadState } from '../workload.ts'

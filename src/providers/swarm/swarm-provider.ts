@@ -1,6 +1,6 @@
 /** The provider `swarm`: the tasks of one service of Docker Swarm. */
 import { isDeepStrictEqual } from 'node:util'
-import { quoteLine } from '../../messages/index.ts'
+import { quoteLine } from '../../base/index.ts'
 import type { From } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'

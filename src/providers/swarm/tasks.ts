@@ -1,7 +1,6 @@
 /** Turns the tasks of a service into entries. Pure. */
 import { BlockList, isIP } from 'node:net'
-import { parseHostPort } from '../../base/index.ts'
-import { joinNames, quoteLine } from '../../messages/index.ts'
+import { joinNames, parseHostPort, quoteLine } from '../../base/index.ts'
 import type { Entry } from '../registry.ts'
 import type { Node, Task } from './answers.ts'
 

@@ -1,6 +1,5 @@
 /** The calls of ZooKeeper that Muster needs. All exist since version 3.4, so it uses no persistent watches. */
-import type { Deps } from '../../base/index.ts'
-import { quoteLine } from '../../messages/index.ts'
+import { type Deps, quoteLine } from '../../base/index.ts'
 import type { Endpoint } from '../../outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 import type { Field, Reader } from './codec.ts'

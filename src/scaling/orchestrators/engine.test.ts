@@ -25,7 +25,7 @@ test.each([
 ])('no number is set against %o', async (state, code) => {
   const { world, engine } = engineWith(state)
   await engine.scaleTo(5, signal)
-  expect([world.state.replicas, engine.warning(5)?.code]).toEqual([2, code])
+  expect([world.state.replicas, engine.alert(5)?.code]).toEqual([2, code])
 })
 
 test.each([

@@ -1,6 +1,6 @@
 import { type Clock, messageOf } from '../../base/index.ts'
-import type { Warning } from '../../messages/index.ts'
 import type { Workload, WorkloadState } from '../../providers/index.ts'
+import type { ScalingAlert } from '../sentences.ts'
 import type { Orchestrator } from './orchestrator.ts'
 
 const LOOK_MS = 2_000
@@ -77,7 +77,7 @@ export class EngineOrchestrator implements Orchestrator {
   }
 
   /** @param wanted the number in force */
-  warning(wanted: number): Warning | undefined {
+  alert(wanted: number): ScalingAlert | undefined {
     const pool = this.#pool
     if (this.#failures > QUIET_FAILURES)
       return { code: 'scale-engine-fails', pool, problem: this.#problem }

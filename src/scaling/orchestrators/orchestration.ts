@@ -19,12 +19,12 @@ import {
 } from '../../cluster/index.ts'
 import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
-import type { Warning } from '../../messages/index.ts'
 import type { PoolScale } from '../../pool/schema.ts'
 import type { Workload } from '../../providers/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'
+import type { ScalingAlert } from '../sentences.ts'
 import { EngineOrchestrator } from './engine.ts'
 import { FirstNumber } from './first-number.ts'
 import type { Orchestrator } from './orchestrator.ts'
@@ -105,10 +105,10 @@ export class Orchestration {
     return orchestration
   }
 
-  warnings(): Warning[] {
+  alerts(): ScalingAlert[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...this.#pools.values()].flatMap(
-      ({ calls, engine }) => engine?.warning(calls.number) ?? calls.warning(nowMs) ?? [],
+      ({ calls, engine }) => engine?.alert(calls.number) ?? calls.alert(nowMs) ?? [],
     )
   }
 

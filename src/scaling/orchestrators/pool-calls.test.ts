@@ -32,7 +32,7 @@ function site(names: string[], callSeconds = 0) {
       }
       return calls
     },
-    warning: (name: string) => balancers.get(name)?.warning(state.second * 1_000),
+    alert: (name: string) => balancers.get(name)?.alert(state.second * 1_000),
   }
   return state
 }
@@ -44,13 +44,13 @@ test('the orchestrator is called once for each number, and never for a surplus',
   expect(pool.run(1_000)).toEqual(['a 1000s 1'])
 })
 
-test('slow machines get growing pauses, and a warning after five minutes', () => {
+test('slow machines get growing pauses, and an alert after five minutes', () => {
   const pool = site(['a'])
   pool.number = 5
   expect(pool.run(290)).toEqual(['a 1s 5', 'a 31s 5', 'a 91s 5', 'a 211s 5'])
-  expect(pool.warning('a')).toBeUndefined()
+  expect(pool.alert('a')).toBeUndefined()
   expect(pool.run(800)).toEqual(['a 451s 5', 'a 751s 5', 'a 1051s 5'])
-  expect(pool.warning('a')).toMatchObject({ code: 'scale-servers-missing', servers: 2, replicas: 5 })
+  expect(pool.alert('a')).toMatchObject({ code: 'scale-servers-missing', servers: 2, replicas: 5 })
 })
 
 test('a loss is answered after a second, but servers that die again and again get growing pauses', () => {
@@ -86,9 +86,9 @@ test('after two failed calls another balancer takes over, and keeps the work whi
   const pool = site(['a', 'b'], 3)
   pool.broken = ['a']
   expect(pool.run(1_000).map(call => call[0])).toEqual(['a', 'a', 'b'])
-  expect(pool.warning('a')).toMatchObject({ code: 'scale-command-failed', caller: 'b' })
+  expect(pool.alert('a')).toMatchObject({ code: 'scale-command-failed', caller: 'b' })
   pool.run(3_600)
-  expect(pool.warning('a')).toBeUndefined()
+  expect(pool.alert('a')).toBeUndefined()
 })
 
 test('if all commands fail, the balancers take turns with growing pauses, until one works', () => {
@@ -97,5 +97,5 @@ test('if all commands fail, the balancers take turns with growing pauses, until 
   expect(pool.run(3_600).length).toBeLessThan(40)
   pool.broken = ['a']
   expect(pool.run(1_000).at(-1)).toMatch(/^b/)
-  expect([pool.run(1_000), pool.warning('b')]).toEqual([[], undefined])
+  expect([pool.run(1_000), pool.alert('b')]).toEqual([[], undefined])
 })

@@ -1,5 +1,5 @@
 import type { Caller } from '../../cluster/index.ts'
-import type { Warning } from '../../messages/index.ts'
+import type { ScalingAlert } from '../sentences.ts'
 import { CallSchedule } from './call-schedule.ts'
 
 /** All that a balancer knows about one pool at one moment. */
@@ -22,7 +22,7 @@ const FAILURES_PER_RANK = 2
 const TAKEOVER_MS = 1_000
 /** Machines can take this long to start. */
 const MISSING_MS_MAX = 300_000
-/** A balancer that no longer calls cannot see that its command works again. So its warning ends by itself. */
+/** A balancer that no longer calls cannot see that its command works again. So its alert ends by itself. */
 const OLD_FAILURE_MS = 3_600_000
 
 /** Decides whether this balancer calls the orchestrator of a pool now. Pure. */
@@ -106,7 +106,7 @@ export class PoolCalls {
     this.#schedule = new CallSchedule()
   }
 
-  warning(nowMs: number): Warning | undefined {
+  alert(nowMs: number): ScalingAlert | undefined {
     const pool = this.#pool
     const about = { pool, caller: this.#caller().name }
     const { number, servers, engine } = this.#view

@@ -80,21 +80,21 @@ test('two nodes have the same name only if both answer, and not if a node has mo
   }
   const portOf = (name: string) => self.members().find(member => member.name === name)?.port
   const names = new Set<string>()
-  const readWarnings = () => {
-    for (const warning of self.warnings()) if (warning.code === 'name-claimed') names.add(warning.name)
+  const readAlerts = () => {
+    for (const alert of self.alerts()) if (alert.code === 'name-claimed') names.add(alert.name)
   }
   const old = await join('moved')
   await until(() => portOf('moved') !== undefined)
   await old.stop() // it does not leave, as after a power cut
   const moved = await join('moved')
   await until(() => {
-    readWarnings()
+    readAlerts()
     return portOf('moved') === moved.boundPort
   })
   await join('twin')
   await join('twin')
   await until(() => {
-    readWarnings()
+    readAlerts()
     return names.has('twin')
   })
   expect([...names]).toEqual(['twin'])

@@ -21,7 +21,7 @@ import type {
   JoinOptions,
   QueryParams,
   SerfState,
-  SerfWarning,
+  SerfAlert,
 } from '../engine.ts'
 import { BroadcastTimeoutError, SerfStateError } from '../errors.ts'
 import type { ConflictLostEvent, QueryEvent, SerfEvent } from '../events.ts'
@@ -40,7 +40,7 @@ import { KeyRepair } from '../keys/drivers/key-repair.ts'
 /** A public address gets packets of many scanners. */
 const STRANGERS_SHOWN_MAX = 3
 
-/** `warnings` lists a name conflict for this long after memberlist last reported it. */
+/** `alerts` lists a name conflict for this long after memberlist last reported it. */
 const CONFLICT_SHOWN_MS = 10 * 60_000
 const CONFLICTS_MAX = 32
 
@@ -177,20 +177,19 @@ export class Serf implements Engine {
     return this.#core.coordinate(name)
   }
 
-  warnings(): SerfWarning[] {
-    const warnings: SerfWarning[] = []
+  alerts(): SerfAlert[] {
+    const alerts: SerfAlert[] = []
     const { name } = this.#config
     // A lost vote on this node's name leads to `shutdown` without a call of `stop`.
     const hasLostName = this.state() === 'shutdown' && this.#stopped === undefined
-    if (hasLostName)
-      warnings.push({ code: 'name-clash', name, rival: this.#conflicts.get(name)?.rival })
-    if (this.state() === 'alive') warnings.push(...this.#nameConflicts())
+    if (hasLostName) alerts.push({ code: 'name-clash', name, rival: this.#conflicts.get(name)?.rival })
+    if (this.state() === 'alive') alerts.push(...this.#nameConflicts())
     const senders = this.memberlist.unknownKeySenders()
     for (const { ip, member, isStranger } of senders)
-      if (!isStranger) warnings.push({ code: 'key-mismatch', ip, member })
+      if (!isStranger) alerts.push({ code: 'key-mismatch', ip, member })
     for (const { ip } of senders.filter(({ isStranger }) => isStranger).slice(-STRANGERS_SHOWN_MAX))
-      warnings.push({ code: 'stranger-packets', ip })
-    return warnings
+      alerts.push({ code: 'stranger-packets', ip })
+    return alerts
   }
 
   /**
@@ -211,7 +210,7 @@ export class Serf implements Engine {
     if (oldest !== undefined && this.#conflicts.size > CONFLICTS_MAX) this.#conflicts.delete(oldest)
   }
 
-  #nameConflicts(): SerfWarning[] {
+  #nameConflicts(): SerfAlert[] {
     return [...this.#conflicts].flatMap(([name, { rival, lastSeenMs }]) => {
       const member = this.#core.member(name)
       if (member?.status !== 'alive' || this.#nowMs() - lastSeenMs >= CONFLICT_SHOWN_MS) return []

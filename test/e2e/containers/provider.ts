@@ -35,7 +35,7 @@ providerConformance('docker', async scope => {
     async fail() {
       rmSync(socket)
       docker.docker('rename first renamed') // after an event, the provider asks the engine
-      await until(() => containers.warnings().some(({ code }) => code === 'containers-unseen'))
+      await until(() => containers.alerts().some(({ code }) => code === 'containers-unseen'))
     },
     repair: async () => symlinkSync(docker.socket, socket),
   }

@@ -1,7 +1,8 @@
 /** Diagnoses of containers with labels, and of their host names. */
 import { has, ifKnown, is, quoteLine, say, shell, type Title } from '../../../base/index.ts'
-import { type ContainerReason, toSentence } from '../../../messages/index.ts'
+import type { ContainerReason } from '../../../routes/sentences.ts'
 import { type Case, type CaseWith, poolText } from '../cases.ts'
+import { toSentence } from '../to-sentence.ts'
 import { typesOf } from './parts.ts'
 
 type SiteCase = CaseWith<'site'>

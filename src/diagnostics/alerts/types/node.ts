@@ -11,10 +11,11 @@ import {
   type Title,
   UNWRITABLE_DISK,
 } from '../../../base/index.ts'
-import { addressSummary, toSentence } from '../../../messages/index.ts'
 import type { Detection } from '../../../pool/index.ts'
+import { addressSummary } from '../../../vip/sentences.ts'
 import { type Case, leftBalancers, lostMembers, type Named, withoutBackup } from '../cases.ts'
 import type { BalancerFacts, ReportedAlert } from '../facts.ts'
+import { toSentence } from '../to-sentence.ts'
 import { detectionSentence, nameAndTraffic, typesOf } from './parts.ts'
 import { poolSummary } from './pools.ts'
 

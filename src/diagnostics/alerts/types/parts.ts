@@ -1,9 +1,9 @@
 /** The parts that the alerts of this module share. */
 import { age, type AlertType, ifKnown, say, shell, type Topic } from '../../../base/index.ts'
-import { toSentence } from '../../../messages/index.ts'
 import type { Detection } from '../../../pool/index.ts'
 import { type Case, hostOf, type Named, poolsOf, poolText, titleOf } from '../cases.ts'
 import type { Facts } from '../facts.ts'
+import { toSentence } from '../to-sentence.ts'
 
 /** Makes alert types with the same topic and the same fields. Their subject is the field `name`. */
 export function typesOf<Fields extends Named>(topic: Topic) {

@@ -58,7 +58,7 @@ export const POOL_ALERTS = typesOf<PoolCase>('pool')({
   },
 })
 
-export const ROUTE_ALERTS = typesOf<Named>('pool')({
+export const SITE_ALERTS = typesOf<Named>('pool')({
   'no-site': {
     level: 'intended',
     sentence: ({ name }) =>

@@ -1,7 +1,7 @@
 /** Diagnoses of a server in a pool: its traffic, its drains, and its state in HAProxy. */
 import { age, count, ifKnown, is, quoteLine, say, share, shell } from '../../../base/index.ts'
-import { addressUseText, type CodedMessage, toSentence } from '../../../messages/index.ts'
 import type { Detection } from '../../../pool/index.ts'
+import { addressUseText } from '../../../vip/sentences.ts'
 import {
   type Case,
   type CaseWith,
@@ -14,6 +14,7 @@ import {
   type refusedDrain,
 } from '../cases.ts'
 import type { ServerFacts } from '../facts.ts'
+import { type CodedMessage, toSentence } from '../to-sentence.ts'
 import { checkFailureText } from './checks.ts'
 import { ago, detectionSentence, nameAndTraffic, typesOf, whyCommand } from './parts.ts'
 

@@ -7,7 +7,7 @@ import { CHECK_ALERTS } from './checks.ts'
 import { CONTAINER_ALERTS } from './containers.ts'
 import { MEMBER_ALERTS } from './members.ts'
 import { NODE_ALERTS } from './node.ts'
-import { POOL_ALERTS, ROUTE_ALERTS } from './pools.ts'
+import { POOL_ALERTS, SITE_ALERTS } from './pools.ts'
 import { RAISED_ALERTS } from './raised.ts'
 import { REPLICA_ALERTS, REPLICA_HOST_ALERTS } from './replicas.ts'
 import { REQUEST_ALERTS } from './requests.ts'
@@ -22,7 +22,7 @@ const FOUND_ALERTS = {
   ...SERVER_ALERTS,
   ...CHECK_ALERTS,
   ...POOL_ALERTS,
-  ...ROUTE_ALERTS,
+  ...SITE_ALERTS,
   ...CONTAINER_ALERTS,
   ...REPLICA_ALERTS,
   ...REPLICA_HOST_ALERTS,

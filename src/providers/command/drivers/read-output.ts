@@ -1,6 +1,5 @@
 import { spawn } from 'node:child_process'
-import { type Clock, deferred, formatAge, hideSecrets } from '../../../base/index.ts'
-import { quoteLine } from '../../../messages/index.ts'
+import { type Clock, deferred, formatAge, hideSecrets, quoteLine } from '../../../base/index.ts'
 
 const OUTPUT_BYTES_MAX = 4 * 2 ** 20
 const ERROR_CHARS_MAX = 4_096

@@ -64,7 +64,7 @@ test("tags are set beside the agent's own, and again after a restart of the agen
   await serf.setTags({ b: '2' })
   await vi.waitFor(() => expect(serf.tags()).toEqual({ role: 'web', b: '2' }), LIMIT)
   await first.stop()
-  await vi.waitFor(() => expect(serf.warnings()).toMatchObject([{ code: 'serf-silent' }]), LIMIT)
+  await vi.waitFor(() => expect(serf.alerts()).toMatchObject([{ code: 'serf-silent' }]), LIMIT)
   const second = await agent(first.rpc.port)
   await vi.waitFor(() => expect(second.tags()).toEqual({ role: 'web', b: '2' }), LIMIT)
 })

@@ -11,7 +11,7 @@ import {
 } from '../../../base/index.ts'
 import type { JoinResult } from '../../../memberlist/index.ts'
 import type { QueryAnswer } from '../../effects.ts'
-import type { Engine, JoinOptions, QueryParams, SerfState, SerfWarning } from '../../engine.ts'
+import type { Engine, JoinOptions, QueryParams, SerfState, SerfAlert } from '../../engine.ts'
 import { EngineNameError, SerfStateError } from '../../errors.ts'
 import type { SerfEvent } from '../../events.ts'
 import type { SerfMember } from '../../member.ts'
@@ -134,7 +134,7 @@ class RemoteSerf implements Engine {
     return { ...this.#stats }
   }
 
-  warnings(): SerfWarning[] {
+  alerts(): SerfAlert[] {
     if (this.#client !== undefined) return []
     return [{ code: 'serf-silent', address: formatAddress(this.#config.rpc) }]
   }

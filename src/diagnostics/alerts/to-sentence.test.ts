@@ -1,7 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { DRIFTS, DETECTIONS, REASONS, SETTINGS } from './sentences.ts'
-import { toSentence } from './to-sentence.ts'
+import { SENTENCES, toSentence } from './to-sentence.ts'
 
 const sentenceOf = (message: unknown) => toSentence(message as never)
 
@@ -42,7 +41,7 @@ test('each code gives one short, printable line, whatever its fields contain', (
     fc.jsonValue({ maxDepth: 2 }),
     fc.constant(undefined),
   )
-  const tables = { code: REASONS, detector: DETECTIONS, setting: SETTINGS, outcome: DRIFTS }
+  const tables = SENTENCES
   const codes = Object.entries(tables).flatMap(([key, table]) =>
     Object.keys(table).map(code => [key, code] as const),
   )
