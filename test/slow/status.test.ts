@@ -53,7 +53,7 @@ test('a time without an agent is not known, and its old counters raise no troubl
   expect(textOf(await site.historyOn(lb2, duringMs))).toMatch(
     /^unknown: Not known: the agent of lb-2 did not run from/,
   )
-  expect(afterStart).not.toMatch(/answers? with errors/)
+  expect(afterStart).not.toMatch(/(answers? with|has) errors/)
   await untilSaid(
     site,
     lb1,
@@ -86,7 +86,7 @@ test('a balancer whose link is down does not blame the servers', async () => {
   const said = await saidIn(site, 25, [lb1])
 
   expect(said).not.toMatch(/web-\d.* do(es)? not answer/)
-  expect(said).toMatch(/^users: .*lb-1 (is cut off|has no link)/m)
+  expect(said).toMatch(/^outage: .*lb-1 (is cut off|has no link)/m)
   expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
 })
 
@@ -123,5 +123,5 @@ test('the cause of an empty pool is the server that has left it last', async () 
   }
 
   for (const balancer of site.tier.balancers)
-    expect(await untilSaid(site, balancer, /^users: .*web-\d/)).toMatch(/^[^\d]*(\d+ req[^\d]*)*web-3/)
+    expect(await untilSaid(site, balancer, /^outage: .*web-\d/)).toMatch(/^[^\d]*(\d+ req[^\d]*)*web-3/)
 })

@@ -95,7 +95,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
   },
   'application answers 500': {
     cause: fault('errors', SERVERS),
-    summary: /requests failed\. web-1, web-2 and web-3 answer with errors\./,
+    summary: /requests failed\. Pool web has errors\./,
     detail: /^All requests fail now\./,
     status: 'outage',
   },
