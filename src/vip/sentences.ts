@@ -273,7 +273,7 @@ function textIn(table: Readonly<Record<string, string>>, code: unknown): string 
   return typeof code === 'string' && Object.hasOwn(table, code) ? table[code] : undefined
 }
 
-function moveCause({ from, to, cause }: Omit<Move, 'ip'>): string | undefined {
+function moveCause({ from, cause }: Omit<Move, 'ip'>): string | undefined {
   switch (cause) {
     case 'failover':
       return ifKnown`${from} fell silent, or gave it up`

@@ -1,4 +1,3 @@
-import { join } from 'node:path'
 import type { ReportProvider } from '../../api/index.ts'
 import {
   componentLog,
