@@ -11,7 +11,6 @@ export { type BalancerStreams, type Peers, startPeers } from './peers/peers.ts'
 export {
   type Call,
   isOwnQuery,
-  NODES_ASKED_MAX,
   type PeerQueries,
   peerQueries,
 } from './peers/queries.ts'
@@ -33,7 +32,8 @@ export {
   balancerViewIn,
   concurrenciesIn,
   downTags,
-  SHARE_FIELD,
+  parseShare,
+  shareText,
   peerOf,
   sharesIn,
   shareTags,

@@ -4,13 +4,10 @@
  * - msgpack in the two dialects of Serf. RPC answers use the new one. Cluster messages use
  *   the old one, without the formats str8 and bin.
  * - LZW, with the same bytes as Go's compress/lzw.
- * - Records as short JSON, for queries between agents and for small files.
  *
- * Decoders throw a `CodecError` for invalid bytes, but return undefined or `INVALID` for
- * invalid JSON. Depth, length and number of values are limited.
+ * Decoders throw a `CodecError` for invalid bytes. Depth, length and number of values are limited.
  */
 export { CodecError, ifValid, NeedMoreError } from './codec-error.ts'
-export * from './json-fields.ts'
 export { lzwCompress, lzwDecompress } from './lzw.ts'
 export { decodeMsgpack } from './msgpack-reader.ts'
 export { encodeMsgpack } from './msgpack-writer.ts'

@@ -1,4 +1,3 @@
-import type { WithOptionalFields } from './json-fields.ts'
 import {
   asArray,
   asBigUint,
@@ -12,6 +11,13 @@ import {
   isNil,
   type MsgpackValue,
 } from './values.ts'
+
+/** `T`, but each field that can be undefined can also be absent. */
+type WithOptionalFields<T> = {
+  readonly [K in keyof T as undefined extends T[K] ? never : K]: T[K]
+} & {
+  readonly [K in keyof T as undefined extends T[K] ? K : never]?: T[K]
+}
 
 /** Converts a value to msgpack and back. */
 export interface WireType<T> {

@@ -59,7 +59,7 @@ class FakeCluster {
       return await checkAnswer(ROUTES[endpoint], { status: 200, body }, node)
     }
     const peers = {
-      ...peerQueries({ serf, clock, log: silentLog }),
+      ...peerQueries({ serf, log: silentLog }),
       canAsk: () => this.hasKey,
       ask,
       askEach: (nodes: string[], endpoint: 'POST /v1/state', request: never) =>

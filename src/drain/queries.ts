@@ -1,23 +1,11 @@
 /** The questions that stopping services and leaving hosts ask all balancers. They need no ring key. */
 import { isIP } from 'node:net'
+import * as z from 'zod'
 import type { OwnDrain, TrafficReport } from '../api/index.ts'
 import type { Address } from '../base/index.ts'
-import {
-  count,
-  flag,
-  INVALID,
-  jsonObject,
-  oneOf,
-  optional,
-  row,
-  text,
-  trueOrAbsent,
-  validated,
-  validOrUndefined,
-} from '../codec/index.ts'
 import { isPoolName, isServerName } from '../pool/index.ts'
 import type { Call } from '../cluster/index.ts'
-import type { PoolBelowMinimum, ServerCounts } from './sentences.ts'
+import type { PoolBelowMinimum } from './sentences.ts'
 
 /** Maximum wait for an answer. Balancers ask HAProxy first. */
 const ANSWER_MS = 1_000
@@ -29,7 +17,7 @@ export interface ServiceDrainRequest extends Address {
   /** `drain`: only clients of sticky pools may still use the service. `out`: nobody may. */
   readonly phase: 'drain' | 'out'
   /** Asks for `tunnels`, too. For that, HAProxy must list all its sessions. */
-  readonly withTunnels?: boolean
+  readonly withTunnels?: boolean | undefined
 }
 
 /**
@@ -88,72 +76,59 @@ export function findPoolBelowMinimum(
   return undefined
 }
 
-const POOL = validated(isPoolName)
-const IP = validated(
-  (json): json is string => typeof json === 'string' && isIP(json) !== 0 && !json.includes('%'),
-)
-const PORT = validated((json): json is number => isIndex(json) && json <= 65_535)
-const SERVER_COUNTS = validOrUndefined(
-  row<ServerCounts>({ pool: POOL, has: count(), drained: count(), min: count() }),
-)
-
-const SERVICE_USE = jsonObject<ServiceDrainAnswer>({
-  sessions: ['c', count()],
-  hasStickyClients: ['b', trueOrAbsent],
-  poolBelowMinimum: ['m', SERVER_COUNTS],
-  quietMs: ['q', optional(count())],
-  tunnels: ['t', optional(count())],
-})
+const count = z.number().min(0)
+const pool = z.string().refine(isPoolName)
+const address = {
+  ip: z.string().refine(ip => isIP(ip) !== 0 && !ip.includes('%')),
+  port: z.int().min(0).max(65_535),
+}
+const poolBelowMinimum = z.object({ pool, has: count, drained: count, min: count }).optional()
 
 /** Asks who still uses a stopping service. */
 export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
   name: 'service-use',
-  request: row<ServiceDrainRequest>({
-    ip: IP,
-    port: PORT,
-    phase: oneOf(['drain', 'out']),
-    withTunnels: validOrUndefined(flag, 0),
+  request: z.object({
+    ...address,
+    phase: z.enum(['drain', 'out']),
+    withTunnels: z.boolean().optional(),
   }),
-  answer: {
-    write: SERVICE_USE.write,
+  answer: z
+    .object({
+      sessions: count,
+      hasStickyClients: z.boolean(),
+      poolBelowMinimum,
+      quietMs: count.optional(),
+      tunnels: count.optional(),
+    })
     // An invalid answer counts as 1 open request, so that no process is stopped too early.
-    read: json => {
-      const answer = SERVICE_USE.read(json)
-      return answer === INVALID ? { sessions: 1, hasStickyClients: false } : answer
-    },
-  },
+    .catch({ sessions: 1, hasStickyClients: false }),
   timeoutMs: QUERY_MS,
 }
 
 /** Asks an agent with `api.traefik` whether its Traefik still has a stopping service. */
 export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
   name: 'traefik-use',
-  request: row<Address>({ ip: IP, port: PORT }),
-  answer: jsonObject<{ readonly isInUse: boolean }>({ isInUse: ['u', trueOrAbsent] }),
+  request: z.object(address),
+  answer: z.object({ isInUse: z.boolean() }),
   timeoutMs: ANSWER_MS,
 }
 
 /** Asks about a service's place in its pool. */
 export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
   name: 'pool',
-  request: row<PoolRequest>({
-    ip: IP,
-    port: PORT,
-    phase: oneOf(['in', 'turn', 'last', 'close']),
-    pool: POOL,
-  }),
-  answer: jsonObject<PoolAnswer>({
-    hasPool: ['p', trueOrAbsent],
-    isInTraffic: ['t', trueOrAbsent],
-    isDrained: ['d', trueOrAbsent],
-    isEjected: ['j', trueOrAbsent],
-    awaits: ['w', optional(text())],
-    failed: ['f', optional(count())],
-    last: ['l', optional(row<LastServerUse>({ gracePeriodMs: count(), open: count(), long: count() }))],
-    requests: ['r', count()],
-    errors5xx: ['e', count()],
-    otherRequests: ['or', count()],
-    otherErrors5xx: ['oe', count()],
+  request: z.object({ ...address, phase: z.enum(['in', 'turn', 'last', 'close']), pool }),
+  answer: z.object({
+    hasPool: z.boolean(),
+    isInTraffic: z.boolean(),
+    isDrained: z.boolean(),
+    isEjected: z.boolean(),
+    awaits: z.string().optional(),
+    failed: count.optional(),
+    last: z.object({ gracePeriodMs: count, open: count, long: count }).optional(),
+    requests: count.int(),
+    errors5xx: count.int(),
+    otherRequests: count.int(),
+    otherErrors5xx: count.int(),
   }),
   timeoutMs: ANSWER_MS,
 }
@@ -161,11 +136,7 @@ export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
 /** Asks whether the pools keep their minimum without a member's servers. The request is the member's name. */
 export const LEAVE_CALL: Call<string, Pick<OwnDrain, 'poolBelowMinimum'>> = {
   name: 'leave',
-  request: validated(isServerName),
-  answer: jsonObject<Pick<OwnDrain, 'poolBelowMinimum'>>({ poolBelowMinimum: ['m', SERVER_COUNTS] }),
+  request: z.string().refine(isServerName),
+  answer: z.object({ poolBelowMinimum }),
   timeoutMs: ANSWER_MS,
-}
-
-function isIndex(value: unknown): value is number {
-  return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 && value <= 1e9
 }

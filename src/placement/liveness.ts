@@ -60,9 +60,8 @@ export class Liveness {
     }
     for (const [service, peers] of groupBy(due, peer => this.#sharedService(peer))) {
       const names = peers.map(peer => peer.name)
-      if (service !== undefined) pass.ask(service, names)
-      // A balancer without the service answers with an empty share. An ask to many nodes would reach only hosts.
-      else for (const name of names) pass.ask(this.#world?.services[0]?.name ?? '', [name])
+      // A balancer without the service answers with an empty share.
+      pass.ask(service ?? this.#world?.services[0]?.name ?? '', names)
     }
   }
 

@@ -1,3 +1,4 @@
+import * as z from 'zod'
 import {
   type Clock,
   deferred,
@@ -12,15 +13,14 @@ import {
 import {
   balancerViewIn,
   type Call,
-  NODES_ASKED_MAX,
   type NodeTags,
   peerOf,
   type Peers,
-  SHARE_FIELD,
+  parseShare,
+  shareText,
   type SharedState,
   shareTags,
 } from '../cluster/index.ts'
-import { validated } from '../codec/index.ts'
 import { Drains } from '../drain/index.ts'
 import type { Journal } from '../journal/index.ts'
 import {
@@ -64,11 +64,14 @@ interface SchedulerDeps {
   readonly joinsOthers: boolean
 }
 
-/** Asks a host for its share of a service as it is now. The request is the service's name. */
-const SHARE_CALL: Call<string, Share> = {
+/**
+ * Asks a host for its share of a service as it is now. The request is the service's name. This is a query,
+ * because a short silence counts as a sign of death, and a TLS handshake can take as long.
+ */
+const SHARE_CALL: Call<string, string> = {
   name: 'share',
-  request: validated(isPoolName),
-  answer: SHARE_FIELD,
+  request: z.string().refine(isPoolName),
+  answer: z.string(),
   timeoutMs: 1_000,
 }
 
@@ -156,7 +159,7 @@ export class Scheduler {
     scope.defer(overrides.onChange(wake))
     scope.defer(scheduler.#drains.onChange(wake))
     scope.defer(scheduler.#completeDeploys.onChange(wake))
-    scope.defer(peers.answer(SHARE_CALL, service => scheduler.#answer(service)))
+    scope.defer(peers.answer(SHARE_CALL, service => scheduler.#answer(service)?.then(shareText)))
     scheduler.#pass()
     return scheduler
   }
@@ -398,7 +401,6 @@ export class Scheduler {
     }
     let counted: ReturnType<InTraffic['ask']> | undefined
     const onAnswer = (host: string, share: Share) => {
-      if (!hosts.includes(host)) return
       const { pool, marked = 0 } = this.#shares.get(service) ?? {}
       if (pool === undefined || marked === 0) return tell(host, share)
       // A drain may rely only on replicas that get traffic. But placement must hear at once that the host lives.
@@ -408,8 +410,10 @@ export class Scheduler {
         tell(host, { ...share, serving: Math.min(share.serving, countOf(host)) }),
       )
     }
-    if (hosts.length <= NODES_ASKED_MAX) await peers.askNodes(SHARE_CALL, hosts, service, onAnswer)
-    else await peers.askHosts(SHARE_CALL, service, service, onAnswer).catch(() => undefined) // gossip has stopped
+    await peers.askNodes(SHARE_CALL, hosts, service, (host, text) => {
+      const share = parseShare(text)
+      if (share !== undefined) onAnswer(host, share)
+    })
   }
 
   #answer(service: string): Promise<Share> | undefined {

@@ -1,7 +1,7 @@
+import * as z from 'zod'
 import { join } from 'node:path'
 import { componentLog, messageOf, MusterError } from '../../base/index.ts'
 import { type Call, isBalancer } from '../../cluster/index.ts'
-import { flag, row, text, validated } from '../../codec/index.ts'
 import { toSentence } from '../../diagnostics/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import {
@@ -26,15 +26,11 @@ interface Claim {
 }
 
 /** An active balancer tells the silent ones its addresses. The query has no answer, because none could pass the cut. */
-const CLAIM_CALL: Call<Claim, boolean> = {
+const CLAIM_CALL: Call<Claim, never> = {
   name: 'address-claim',
-  request: row<Claim>({ balancer: text(128), ips: validated(isTexts) }),
-  answer: flag,
+  request: z.object({ balancer: z.string(), ips: z.array(z.string()) }),
+  answer: z.never(),
   timeoutMs: GOSSIP_CLAIM_EVERY_MS,
-}
-
-function isTexts(json: unknown): json is readonly string[] {
-  return Array.isArray(json) && json.every(item => typeof item === 'string')
 }
 
 /**

@@ -95,7 +95,7 @@ export async function startPeers(
   const missing = ring === undefined ? 'ring' : api.peer_port === false ? 'port' : 'balancer'
   return {
     ...peerRequests({ clock, log, node: serf.local().name, backend, addressOf, clients, missing }),
-    ...peerQueries({ serf, clock, log }),
+    ...peerQueries({ serf, log }),
     balancerStreams,
   }
 }

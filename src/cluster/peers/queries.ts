@@ -1,35 +1,27 @@
-/** Short questions between agents, as Serf queries with JSON. They need no ring key. */
-import { type Clock, deferred, type Log, messageOf } from '../../base/index.ts'
-import { decodeJson, encodeJson, INVALID, type JsonField } from '../../codec/index.ts'
+/**
+ * Short questions between agents, as Serf queries with JSON. Use one only if it must work without a ring key,
+ * pass a cut, or reach all hosts at once (docs/decisions/0048). All other questions are requests.
+ */
+import type * as z from 'zod'
+import { type Log, messageOf } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { balancersIn, hostsOf } from '../tags/balancers.ts'
-import { BALANCER_ROLE, shareTag, type Tags } from '../tags/tags.ts'
+import { balancersIn } from '../tags/balancers.ts'
+import { BALANCER_ROLE } from '../tags/tags.ts'
 
 /** Muster's queries begin with this, as Serf's own begin with `_serf_`. */
 const PREFIX = '_muster_'
+/** Serf's default limit for a query or an answer, with its header. */
+const MESSAGE_BYTES_MAX = 1024
+/** A query lists the nodes that it asks. If their names need more bytes than this, it asks all members. */
+const NAMES_BYTES_MAX = 400
 
-/** A query contains the names of the nodes that it asks. More names would not fit. */
-export const NODES_ASKED_MAX = 8
-
-/**
- * One kind of question. Any member can send anything, so `read` must check each value.
- * A request and an answer each have at most 1,024 bytes, with Serf's header.
- */
+/** One kind of question. Its request and its answer must each fit into about 900 bytes. */
 export interface Call<Request, Answer> {
   readonly name: string
-  readonly request: JsonField<Request>
-  readonly answer: JsonField<Answer>
-  /** Maximum wait for the answers. */
+  readonly request: z.ZodType<Request>
+  readonly answer: z.ZodType<Answer>
+  /** The maximum wait for the answers. */
   readonly timeoutMs: number
-  /** For `askNodes`: nodes that have not answered after this time are asked again. Default: never. */
-  readonly retryMs?: number
-}
-
-export interface NodeAnswers<Answer> {
-  /** Maps the name of each node to its valid answer. */
-  readonly answers: Map<string, Answer>
-  /** Nodes that sent nothing. A plain Serf agent at least sends an acknowledgement. */
-  readonly silent: string[]
 }
 
 /** Gets each valid answer at once, without a wait for silent nodes. */
@@ -46,26 +38,13 @@ export interface PeerQueries {
     call: Call<Request, Answer>,
     request: NoInfer<Request>,
   ): Promise<Map<string, Answer>>
-  /** Like `askBalancers`, but asks the alive hosts that have `scale` for a service. */
-  askHosts<Request, Answer>(
-    call: Call<Request, Answer>,
-    service: string,
-    request: NoInfer<Request>,
-    onAnswer?: OnAnswer<Answer>,
-  ): Promise<Map<string, Answer>>
-  /** Like `askBalancers`, but asks all alive members with one query. */
-  askMembers<Request, Answer>(
-    call: Call<Request, Answer>,
-    request: NoInfer<Request>,
-    onAnswer?: OnAnswer<Answer>,
-  ): Promise<Map<string, Answer>>
-  /** Asks the first `NODES_ASKED_MAX` nodes. Never throws. */
+  /** Like `askBalancers`, but asks these nodes, and never throws. */
   askNodes<Request, Answer>(
     call: Call<Request, Answer>,
     nodes: readonly string[],
     request: NoInfer<Request>,
     onAnswer?: OnAnswer<Answer>,
-  ): Promise<NodeAnswers<Answer>>
+  ): Promise<Map<string, Answer>>
   /**
    * Answers the valid requests of a call. Sends nothing after an error, because the sender asks again.
    * @param answer returns undefined to stay silent
@@ -77,38 +56,49 @@ export interface PeerQueries {
   ): () => void
 }
 
-interface QueryDeps {
-  readonly serf: Engine
-  readonly clock: Clock
-  readonly log: Log
-}
-
-/** Asks and answers through the Serf queries of `deps.serf`. */
-export function peerQueries(deps: QueryDeps): PeerQueries {
-  const { serf } = deps
+/** Asks and answers through the Serf queries of `serf`. */
+export function peerQueries({ serf, log }: { readonly serf: Engine; readonly log: Log }): PeerQueries {
   return {
-    askBalancers: (call, request) =>
-      askByTags(serf, call, request, { role: `^${BALANCER_ROLE}$` }, () => balancersIn(serf)),
-    askHosts: (call, service, request, onAnswer) =>
-      askByTags(
+    async askBalancers(call, request) {
+      const answers = new Map<string, z.output<typeof call.answer>>()
+      const filters = { tags: { role: `^${BALANCER_ROLE}$` } }
+      await ask(
         serf,
         call,
         request,
-        { [shareTag(service)]: '.' },
-        () => hostsOf(serf, service),
-        onAnswer,
-      ),
-    askMembers: (call, request, onAnswer) =>
-      askByTags(serf, call, request, {}, () => aliveMembers(serf), onAnswer),
-    askNodes: (call, nodes, request, onAnswer) =>
-      askNodes(deps, call, nodes.slice(0, NODES_ASKED_MAX), request, onAnswer),
+        filters,
+        () => balancersIn(serf),
+        (node, answer) => answers.set(node, answer),
+      )
+      return answers
+    },
+    async askNodes(call, nodes, request, onAnswer) {
+      const answers = new Map<string, z.output<typeof call.answer>>()
+      if (nodes.length === 0) return answers
+      const filters = Buffer.byteLength(nodes.join()) <= NAMES_BYTES_MAX ? { nodes } : {}
+      await ask(
+        serf,
+        call,
+        request,
+        filters,
+        () => nodes,
+        (node, answer) => {
+          if (!nodes.includes(node)) return
+          answers.set(node, answer)
+          onAnswer?.(node, answer)
+        },
+      ).catch((failure: unknown) =>
+        log.debug({ reason: messageOf(failure) }, 'cannot ask other agents'),
+      )
+      return answers
+    },
     answer: (call, answer) =>
       serf.onEvent(event => {
         if (event.kind !== 'query' || event.name !== PREFIX + call.name) return
         const request = decode(call.request, event.payload)
-        if (request === INVALID) return
-        answer(request)
-          ?.then(value => event.respond(encodeJson(call.answer.write(value))))
+        if (!request.success) return
+        answer(request.data)
+          ?.then(value => event.respond(encode(call.answer, value)))
           .catch(() => undefined)
       }),
   }
@@ -119,87 +109,45 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
 }
 
-function aliveMembers(serf: Engine): string[] {
-  return serf.members().flatMap(({ name, status }) => (status === 'alive' ? name : []))
-}
-
-/** @param expected returns the alive members that have these tags */
-async function askByTags<Request, Answer>(
+/** @param expected returns the members whose answers end the wait */
+async function ask<Request, Answer>(
   serf: Engine,
-  call: Call<Request, Answer>,
+  { name, timeoutMs, ...schemas }: Call<Request, Answer>,
   request: Request,
-  tags: Tags,
+  filters: NonNullable<Parameters<Engine['query']>[0]['filters']>,
   expected: () => readonly string[],
-  onAnswer?: OnAnswer<Answer>,
-): Promise<Map<string, Answer>> {
-  const directTo = expected().filter(name => name !== serf.local().name)
+  onAnswer: OnAnswer<Answer>,
+): Promise<void> {
+  // The query is also sent directly, because gossip is too slow.
+  const directTo = expected().filter(node => node !== serf.local().name)
+  const query = {
+    name: PREFIX + name,
+    payload: encode(schemas.request, request),
+    timeoutMs,
+    filters,
+    directTo,
+  }
   const responders = new Set<string>()
-  const answers = new Map<string, Answer>()
-  const query = { ...queryOf(call, request), filters: { tags }, directTo }
   for await (const { kind, from, payload } of await serf.query(query)) {
     if (kind === 'ack') continue
     responders.add(from)
-    const answer = decode(call.answer, payload)
-    if (answer !== INVALID) {
-      answers.set(from, answer)
-      onAnswer?.(from, answer)
-    }
-    if (expected().every(name => responders.has(name))) break
+    const answer = decode(schemas.answer, payload)
+    if (answer.success) onAnswer(from, answer.data)
+    if (expected().every(node => responders.has(node))) break
   }
-  return answers
 }
 
-async function askNodes<Request, Answer>(
-  { serf, clock, log }: QueryDeps,
-  call: Call<Request, Answer>,
-  asked: readonly string[],
-  request: Request,
-  onAnswer?: OnAnswer<Answer>,
-): Promise<NodeAnswers<Answer>> {
-  const answers = new Map<string, Answer>()
-  if (asked.length === 0) return { answers, silent: [] }
-  const responders = new Set<string>()
-  const unanswered = () => asked.filter(node => !answers.has(node))
-  const allAnswered = deferred()
-  const ask = async (timeoutMs: number) => {
-    const nodes = unanswered()
-    // Directly, because gossip is too slow for a person who waits.
-    const query = {
-      ...queryOf(call, request),
-      timeoutMs,
-      wantAck: true,
-      filters: { nodes },
-      directTo: nodes,
-    }
-    try {
-      for await (const { kind, from, payload } of await serf.query(query)) {
-        if (!asked.includes(from)) continue
-        responders.add(from)
-        const answer = kind === 'response' ? decode(call.answer, payload) : INVALID
-        if (answer !== INVALID) {
-          answers.set(from, answer)
-          onAnswer?.(from, answer)
-        }
-        if (unanswered().length === 0) return allAnswered.resolve()
-      }
-    } catch (failure) {
-      // For example, gossip has stopped. Nodes that have not responded count as silent.
-      log.debug({ reason: messageOf(failure) }, 'cannot ask other agents')
-    }
+/** Leaves out the fields that the schema lacks. An invalid value is sent as it is, and the receiver refuses it. */
+function encode<T>(schema: z.ZodType<T>, value: T): Uint8Array {
+  return Buffer.from(JSON.stringify(schema.safeParse(value).data ?? value))
+}
+
+function decode<T>(schema: z.ZodType<T>, payload: Uint8Array): z.ZodSafeParseResult<T> {
+  let json: unknown
+  try {
+    if (payload.length <= MESSAGE_BYTES_MAX) json = JSON.parse(Buffer.from(payload).toString())
+  } catch {
+    // The schema decides what an unreadable message means.
   }
-  const { timeoutMs, retryMs } = call
-  const retry =
-    retryMs === undefined ? undefined : clock.after(retryMs, () => void ask(timeoutMs - retryMs))
-  await Promise.race([allAnswered.promise, ask(timeoutMs)])
-  retry?.cancel()
-  return { answers, silent: unanswered().filter(node => !responders.has(node)) }
-}
-
-function queryOf<Request, Answer>(call: Call<Request, Answer>, request: Request) {
-  const payload = encodeJson(call.request.write(request))
-  return { name: PREFIX + call.name, payload, timeoutMs: call.timeoutMs }
-}
-
-function decode<T>(field: JsonField<T>, payload: Uint8Array): T | typeof INVALID {
-  return field.read(decodeJson(payload))
+  return schema.safeParse(json)
 }

@@ -14,7 +14,6 @@ import {
   type Tags,
   WANTED_TAG,
 } from './tags.ts'
-import { INVALID, type JsonField } from '../../codec/index.ts'
 
 /** A number is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
 const NUMBERS = {
@@ -53,10 +52,14 @@ export function shareTags(service: string, share: Share): Tags {
   return { [shareTag(service)]: [...numbers, ...flags, obstacle, pool].join('') || 'a0' }
 }
 
-/** A share in the answer to a query. It has the form of its tag, with the pool's whole name. */
-export const SHARE_FIELD: JsonField<Share> = {
-  write: share => shareTags('', share)[shareTag('')],
-  read: json => (typeof json === 'string' ? readShare('any', json) : undefined) ?? INVALID,
+/** Writes a share for the answer to a query. It has the form of its tag, with the pool's whole name. */
+export function shareText(share: Share): string {
+  return shareTags('', share)[shareTag('')] ?? ''
+}
+
+/** Reads the result of `shareText`. @returns undefined if it is not valid */
+export function parseShare(text: string): Share | undefined {
+  return readShare('any', text)
 }
 
 /** Returns a member's shares by the name of their service. Leaves out tags that are not valid. */

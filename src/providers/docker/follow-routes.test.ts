@@ -43,9 +43,9 @@ test('a balancer asks a member for its routes only once it uses labels, and name
     },
     scope,
   )
-  expect({ asked, warnings: others.warnings() }).toEqual({
+  expect({ asked, alerts: others.alerts() }).toEqual({
     asked: [],
-    warnings: [{ code: 'labels-unused', host: 'web-1' }],
+    alerts: [{ code: 'labels-unused', host: 'web-1' }],
   })
   usesLabels = true
   settingsChanges.notify()
