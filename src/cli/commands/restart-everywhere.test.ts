@@ -23,7 +23,6 @@ import {
   systemClock,
   withTimeout,
 } from '../../base/index.ts'
-import { collectReplies } from '../../cluster/index.ts'
 import { type Hosts, startDeploys } from '../../deploy/index.ts'
 import { type RestartOptions, runRestart } from './restart.ts'
 
@@ -91,8 +90,16 @@ async function standUp(script: Script = {}) {
   }) as AskPeer
   const hosts: Hosts = {
     ask,
-    askEach: (nodes, endpoint, request, options) =>
-      collectReplies(nodes, node => ask(node, endpoint, request, options)),
+    async askEach(nodes, endpoint, request, options) {
+      const [answers, failures] = [new Map(), new Map()]
+      const askOne = (node: string) =>
+        ask(node, endpoint, request, options).then(
+          answer => answers.set(node, answer),
+          (failure: unknown) => failures.set(node, failure),
+        )
+      await Promise.all(nodes.map(askOne))
+      return { answers, failures }
+    },
     members: () =>
       (answers['GET /v1/members']?.('web-1', {}) as { members: [] } | undefined)?.members ?? [],
     onChange: listener => changes.add(listener),
