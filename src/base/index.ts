@@ -120,3 +120,4 @@ export {
   signalGroup,
   signalProcess,
 } from './drivers/process-identity.ts'
+export { ownAddressesText, watchAddress } from './drivers/own-address.ts'

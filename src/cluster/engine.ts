@@ -4,18 +4,22 @@ import {
   formatAddress,
   hasCode,
   MusterError,
+  ownAddressesText,
   type Scope,
 } from '../base/index.ts'
 import { Keyring } from '../memberlist/index.ts'
 import { type Engine, type Serf, type SerfConfig, startRemoteSerf, startSerf } from '../serf/index.ts'
-import { type AgentConfig, ownAddressesText } from '../config/index.ts'
+import type { NodeSettings } from './schema.ts'
 import { type ClusterAlert, toSentence } from './sentences.ts'
+
+/** `whereIs` returns the place of a setting, such as `muster.yaml:12:3`. */
+type PlacedSettings = NodeSettings & { readonly origin: { whereIs(path: string): string | undefined } }
 
 /** This host does not have the address of `cluster.bind`. Gossip was not started. */
 class AddressGoneError extends MusterError {
   readonly code = 'AGENT_ADDRESS_GONE'
 
-  constructor({ cluster, origin }: AgentConfig, cause: unknown) {
+  constructor({ cluster, origin }: PlacedSettings, cause: unknown) {
     const problem = `cluster.bind (${origin.whereIs('cluster.bind')}) has the address ${cluster.bind.ip}, but this host has ${ownAddressesText()}`
     const advice =
       'Write the right address, or set cluster.interface instead, which follows each change'
@@ -30,7 +34,7 @@ class AddressGoneError extends MusterError {
  * @throws the errors of `startSerf` and `startRemoteSerf`
  */
 export async function startEngine(
-  config: AgentConfig,
+  config: PlacedSettings,
   tags: Record<string, string>,
   deps: Deps,
   scope: Scope,
@@ -60,12 +64,12 @@ export async function startEngine(
 }
 
 /** Says that strangers can join. A real Serf agent has its own key, which this agent does not know. */
-export function keyAlerts({ cluster: { engine, keys, bind } }: AgentConfig): ClusterAlert[] {
+export function keyAlerts({ cluster: { engine, keys, bind } }: NodeSettings): ClusterAlert[] {
   const isOpen = engine === 'muster' && keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []
 }
 
-function serfConfigOf({ node, cluster }: AgentConfig, tags: Record<string, string>): SerfConfig {
+function serfConfigOf({ node, cluster }: NodeSettings, tags: Record<string, string>): SerfConfig {
   return {
     name: node.name,
     tags,

@@ -2,11 +2,9 @@
  * cluster: this node's place in the ring. It starts gossip, joins, writes and reads tags, asks
  * other agents, and keeps the state that all hosts share. No other module knows how a tag is written.
  */
-export { TagsFile } from './drivers/tags-file.ts'
 export { keyAlerts, startEngine } from './engine.ts'
-export { followAddress } from './joining/follow-address.ts'
 export { pingBalancers } from './joining/ping-balancers.ts'
-export { joinEarly, startJoining, untilStarted } from './joining/start-joining.ts'
+export { joinEarly, startJoining } from './joining/start-joining.ts'
 export { type BalancerStreams, type Peers, startPeers } from './peers/peers.ts'
 export {
   type Call,
@@ -27,7 +25,6 @@ export {
   readEndpoints,
   serverName,
 } from './tags/endpoints.ts'
-export { assertTagsFit, NodeTags } from './tags/node-tags.ts'
 export {
   balancerViewIn,
   concurrenciesIn,

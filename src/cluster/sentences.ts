@@ -1,10 +1,15 @@
 /** The alerts about this node's place in the ring, with their words. */
 import { type AlertTypes, has, say, sentenceMaker } from '../base/index.ts'
-import type { AddressAlert } from './joining/follow-address.ts'
 
 /** A fault of the keys, the address or the connections of this node. */
 export type ClusterAlert =
-  | AddressAlert
+  /** The setting at `place` has the address `ip`, but this host now has `present`. */
+  | {
+      readonly code: 'address-gone'
+      readonly place: string
+      readonly ip: string
+      readonly present: string
+    }
   /** The next agent on this host would have another key than the running one. */
   | { readonly code: 'next-ring-key' | 'next-balancer-key' }
   /** Serf's RPC is on TCP, and needs no key. */

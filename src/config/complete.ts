@@ -8,13 +8,13 @@ import {
   shareTag,
   withBalancerRole,
 } from '../cluster/tags/tags.ts'
-import { replicasOf, type ServiceSpec } from '../supervisor/index.ts'
+import { readEnvFiles, replicasOf, type ServiceSpec } from '../supervisor/index.ts'
 import { parseHandler } from '../handlers/index.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import { readBalancerKey, readKeys, readTagsFile } from './cluster-files.ts'
-import { readEnvFiles } from './env-files.ts'
 import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
+import type { NodeSettings } from '../cluster/schema.ts'
 
 type ClusterSettings = Settings['cluster']
 
@@ -26,20 +26,12 @@ export type BalancerSettings = NonNullable<Settings['balancer']> & {
 }
 
 /** The settings and what this machine adds: names, addresses, keys and tags. */
-export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster'> & {
-  /** `isNamed`: the user has set `name`. Otherwise `name` is the host's name. */
-  readonly node: { readonly name: string; readonly isNamed: boolean }
-  /** `keys`: the keys of gossip, the primary key first. Undefined: gossip is not encrypted. */
-  readonly cluster: Omit<ClusterSettings, 'balancer_key'> & {
-    readonly balancer_key: Uint8Array | undefined
-    readonly snapshot: string
-    readonly rpc: Address | false
-    readonly keys: readonly Uint8Array[] | undefined
+export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster'> &
+  NodeSettings & {
+    readonly api: { readonly socket: string }
+    readonly services: readonly ServiceSpec[]
+    readonly balancer?: BalancerSettings | undefined
   }
-  readonly api: { readonly socket: string }
-  readonly services: readonly ServiceSpec[]
-  readonly balancer?: BalancerSettings | undefined
-}
 
 /** The address where a Serf agent offers its RPC by default. */
 export const SERF_RPC: Address = { ip: '127.0.0.1', port: 7373 }

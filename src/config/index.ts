@@ -9,7 +9,6 @@ export type { ConfigWorld } from './drivers/world.ts'
 export { loadLastGood, saveLastGood } from './last-good.ts'
 export { type AgentConfig, type ConfigInput, loadConfig, withoutDefaults } from './load.ts'
 export { ConfigError } from './problems.ts'
-export type { ProviderSettings } from './providers.ts'
 export { facilityNumber } from './schema.ts'
 export { SETTINGS } from './settings.ts'
 export {
@@ -20,8 +19,6 @@ export {
   readSharedSettings,
   type SharedSettings,
 } from './shared-settings.ts'
-export { readEnvFiles } from './env-files.ts'
 export { settingChanges } from './changes.ts'
-export { ownAddressesText, watchAddress } from './drivers/own-address.ts'
 export { systemWorld } from './drivers/world.ts'
 export { distrustOf } from './root-paths.ts'

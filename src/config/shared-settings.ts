@@ -11,7 +11,7 @@ import type { BalancerSettings } from './complete.ts'
 import type { AgentConfig } from './load.ts'
 import { FileSchema, type Settings } from './schema.ts'
 import { isRecord } from './settings.ts'
-import { providers } from './providers.ts'
+import { providers } from '../providers/schema.ts'
 
 /**
  * Why a setting is not copied.

@@ -1,7 +1,6 @@
 import { RefusedError } from '../api/index.ts'
 import { joinNames, messageOf } from '../base/index.ts'
-import type { ServiceSpec } from '../supervisor/index.ts'
-import { readEnvFiles } from '../config/index.ts'
+import { readEnvFiles, type ServiceSpec } from '../supervisor/index.ts'
 
 /** The application can often write the file, so a name can be any text. */
 const NAME_LENGTH_MAX = 64

@@ -1,7 +1,7 @@
 import type { RolloutReport } from '../api/index.ts'
 import { messageOf } from '../base/index.ts'
 import { sharesIn } from '../cluster/index.ts'
-import type { Share } from '../placement/index.ts'
+import type { Share } from '../cluster/tags/share.ts'
 import type { Scheduler } from '../scheduler/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceSpec, Supervisor } from '../supervisor/index.ts'

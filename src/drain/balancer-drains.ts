@@ -12,7 +12,6 @@ import {
 import {
   appliesTo,
   type DrainRecord,
-  isPoolName,
   isServerName,
   memberOf,
   type NamedServer,
@@ -20,6 +19,7 @@ import {
   STICKY_SESSION_MS,
   type WantedServer,
 } from '../pool/index.ts'
+import { isPoolName } from '../cluster/tags/tags.ts'
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Peers, SharedState } from '../cluster/index.ts'

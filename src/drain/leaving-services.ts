@@ -18,7 +18,8 @@ import {
   stopDelayOf,
   type Supervisor,
 } from '../supervisor/index.ts'
-import { balancersIn, type NodeTags, type PeerQueries, traefikAgentsIn } from '../cluster/index.ts'
+import { balancersIn, type PeerQueries, traefikAgentsIn } from '../cluster/index.ts'
+import type { NodeTags } from '../announce/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {
   type LastServerUse,

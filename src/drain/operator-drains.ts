@@ -9,7 +9,8 @@ import {
   type UndoneDrains,
 } from '../api/index.ts'
 import { type Clock, formatCount, JobQueue } from '../base/index.ts'
-import { type DrainRecord, isPoolName, isServerName, resolveServer } from '../pool/index.ts'
+import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
+import { isPoolName } from '../cluster/tags/tags.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
 import {
   balancersIn,

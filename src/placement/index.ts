@@ -6,16 +6,4 @@ export { spreadOf } from './line.ts'
 export { numberInForce } from './number.ts'
 export { Placement } from './placement.ts'
 export { readSavedPlacement, type SavedPlacement } from './saved.ts'
-export {
-  type BalancerView,
-  type Cause,
-  type Effect,
-  emptyShare,
-  type Obstacle,
-  OBSTACLES,
-  type OwnService,
-  type Peer,
-  type Replica,
-  type Share,
-  type World,
-} from './world.ts'
+export type { Cause, Effect, OwnService, Replica, World } from './world.ts'

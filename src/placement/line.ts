@@ -1,6 +1,6 @@
 /** The orders that all hosts compute alike: who starts a replica, and whose replica goes. A change here is a change of protocol. */
 import { sumOf } from '../base/index.ts'
-import type { Peer, Share } from './world.ts'
+import type { Peer, Share } from '../cluster/tags/share.ts'
 
 /** A living host of one service. */
 export interface Host {

@@ -2,7 +2,8 @@
 import { groupBy } from '../base/index.ts'
 import type { Pass } from './pass.ts'
 import { Returns } from './returns.ts'
-import { isSameShare, type Peer, type World } from './world.ts'
+import { isSameShare, type World } from './world.ts'
+import type { Peer } from '../cluster/tags/share.ts'
 
 /** A host is silent after two asks without an answer. A wrong verdict costs only a replica too many. */
 const TRIES = 2

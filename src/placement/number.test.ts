@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { emptyShare, numberInForce, type Share } from './index.ts'
+import { emptyShare, type Share } from '../cluster/tags/share.ts'
+import { numberInForce } from './index.ts'
 
 const host = (fields: Partial<Share> = {}) => emptyShare({ min: 3, max: 12, pool: 'web', ...fields })
 

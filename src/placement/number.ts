@@ -1,5 +1,5 @@
 import { REPLICAS_MAX } from '../base/index.ts'
-import type { BalancerView, Share } from './world.ts'
+import type { BalancerView, Share } from '../cluster/tags/share.ts'
 
 interface NumberSources {
   /** The number from `muster scale`. */

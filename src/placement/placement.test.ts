@@ -3,15 +3,13 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   type Effect,
-  emptyShare,
   type OwnService,
-  type Peer,
   Placement,
   type Replica,
   readSavedPlacement,
   type SavedPlacement,
-  type Share,
 } from './index.ts'
+import { emptyShare, type Peer, type Share } from '../cluster/tags/share.ts'
 
 const LIMITS = { min: 3, max: 3, pool: 'web' }
 

@@ -4,7 +4,8 @@ import { Pass } from './pass.ts'
 import { Returns } from './returns.ts'
 import type { SavedPlacement, SavedService } from './saved.ts'
 import { ServicePlacement, type Situation } from './service-placement.ts'
-import type { Effect, OwnService, Share, World } from './world.ts'
+import type { Effect, OwnService, World } from './world.ts'
+import type { Share } from '../cluster/tags/share.ts'
 
 /** After a boot or a sleep, the host listens for this long before it decides. */
 const SETTLE_MS = 3_000

@@ -8,15 +8,8 @@ import type { SavedService } from './saved.ts'
 import { Shortage } from './shortage.ts'
 import { Surplus } from './surplus.ts'
 import type { View } from './view.ts'
-import {
-  type Cause,
-  emptyShare,
-  isSameShare,
-  type Obstacle,
-  type OwnService,
-  type Share,
-  type World,
-} from './world.ts'
+import { type Cause, isSameShare, type OwnService, type World } from './world.ts'
+import { emptyShare, type Obstacle, type Share } from '../cluster/tags/share.ts'
 
 /** A replica moves only after this time without news about its service. */
 const CALM_MS = 5_000

@@ -6,7 +6,7 @@
 import { sumOf } from '../base/index.ts'
 import { dealDrains, type Host, leaveRankOf, total } from './line.ts'
 import type { View } from './view.ts'
-import type { Share } from './world.ts'
+import type { Share } from '../cluster/tags/share.ts'
 
 /** A surplus must last this long. Meanwhile the balancers put the new replicas into traffic. */
 const MARK_DELAY_MS = 1_000

@@ -17,7 +17,6 @@ export { type Decided, type MemberStates, type PoolLists, ServerTable } from './
 export {
   type Admin,
   isListed,
-  isPoolName,
   isServing,
   type Liveness,
   newServer,

@@ -1,6 +1,7 @@
 import { isIP } from 'node:net'
 import { formatAddress } from '../base/index.ts'
 import type { Reason } from './reason.ts'
+import { isPoolName } from '../cluster/tags/tags.ts'
 
 /**
  * A server's wanted state in HAProxy. `entering`: the server gets no traffic until a probe
@@ -172,11 +173,6 @@ export function serverKey(pool: string, endpoint: string): string {
 
 /** Server names that HAProxy accepts. They contain nothing that ends a word or a line. */
 export const SERVER_NAME = /^[A-Za-z0-9_.:-]{1,64}$/
-
-/** A pool's name has no dots, because the pool's second backend is called `<pool>.unsafe`. */
-export function isPoolName(text: unknown): text is string {
-  return typeof text === 'string' && /^[A-Za-z0-9_-]{1,48}$/.test(text)
-}
 
 /** A pool without servers. It gets the requests for host names of labels that no container serves. */
 export const NO_SITE_POOL = 'muster-no-site'

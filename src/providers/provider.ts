@@ -1,6 +1,6 @@
 /** The interface between a balancer and the places where it finds servers. docs/providers.md says how to add one. */
 import type { Deps, Scope } from '../base/index.ts'
-import type { ProviderSettings } from '../config/index.ts'
+import type { ProviderSettings } from './schema.ts'
 import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import type { MemberStates, NamedServer, Source, WantedServer } from '../pool/index.ts'
 import type { ProviderAlert } from './sentences.ts'

@@ -4,7 +4,7 @@ import type { BalancerSettings, Cause } from '../haproxy/index.ts'
 import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '../pool/index.ts'
 import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
 import type { Provider, RingState } from './provider.ts'
-import type { ProviderSettings } from '../config/index.ts'
+import type { ProviderSettings } from './schema.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 

@@ -1,7 +1,8 @@
 import * as z from 'zod'
 import { type Clock, REPLICAS_MAX, type Scope } from '../base/index.ts'
 import { peerOf, type SharedState, type Table } from '../cluster/index.ts'
-import type { AgentConfig } from '../config/index.ts'
+import type { BalancerSettings } from '../haproxy/index.ts'
+import type { ServiceSpec } from '../supervisor/index.ts'
 import type { Engine } from '../serf/index.ts'
 
 /** After this node has lost the `scale` of a name, it watches for this long whether all other members lose it, too. */
@@ -72,7 +73,13 @@ export class Overrides {
 }
 
 /** Returns the names of the services and pools that have `scale` on this node. */
-export function scaledNamesIn({ services, balancer }: AgentConfig): string[] {
+export function scaledNamesIn({
+  services,
+  balancer,
+}: {
+  readonly services: readonly ServiceSpec[]
+  readonly balancer?: BalancerSettings | undefined
+}): string[] {
   return [
     ...services.filter(({ scale }) => scale !== undefined).map(({ name }) => name),
     ...Object.entries(balancer?.pools ?? {}).flatMap(([name, { scale }]) => (scale ? name : [])),

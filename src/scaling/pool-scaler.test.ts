@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { shareTags } from '../cluster/index.ts'
-import { emptyShare, type Share } from '../placement/index.ts'
+import { emptyShare, type Share } from '../cluster/tags/share.ts'
 import type { ReplicaUsage } from '../api/index.ts'
 import { PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'

@@ -1,6 +1,6 @@
 import type { ReplicaUsage, RequestOf } from '../api/index.ts'
 import { DOWN_AFTER_MS, sumOf } from '../base/index.ts'
-import type { Share } from '../placement/index.ts'
+import type { Share } from '../cluster/tags/share.ts'
 import { STICKY_SESSION_MS } from '../pool/index.ts'
 import type { Demand } from './demand.ts'
 import type { Counts, OwnCounts } from './own-counts.ts'

@@ -1,6 +1,7 @@
 /** The replicas of each service and pool with `scale`, as one node sees them. Pure. */
 import { count, ifKnown, say, sumOf } from '../base/index.ts'
-import { numberInForce, type Peer, type Share } from '../placement/index.ts'
+import { numberInForce } from '../placement/index.ts'
+import type { Peer, Share } from '../cluster/tags/share.ts'
 import type { Demand } from './demand.ts'
 import { type ScaleReason, toSentence } from './sentences.ts'
 

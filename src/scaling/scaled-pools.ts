@@ -2,7 +2,7 @@
 import { groupBy } from '../base/index.ts'
 import { sharesIn } from '../cluster/index.ts'
 import type { PoolSettings } from '../haproxy/index.ts'
-import type { Share } from '../placement/index.ts'
+import type { Share } from '../cluster/tags/share.ts'
 import type { SerfMember } from '../serf/index.ts'
 import type { ScalingAlert } from './sentences.ts'
 

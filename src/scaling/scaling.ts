@@ -2,11 +2,11 @@ import { groupBy, Listeners, type Log, type Scope } from '../base/index.ts'
 import {
   balancerViewIn,
   hostsOf,
-  type NodeTags,
   otherBalancers,
   type PeerRequests,
   wantedTags,
 } from '../cluster/index.ts'
+import type { NodeTags } from '../announce/index.ts'
 import type { Balancer, ServerStatus } from '../haproxy/index.ts'
 import { type Metrics, NO_REQUESTS, type Sample, type ServerSample } from '../metrics/index.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'

@@ -6,7 +6,7 @@ import {
   messageOf,
   type Timer,
 } from '../base/index.ts'
-import type { Obstacle } from '../placement/index.ts'
+import type { Obstacle } from '../cluster/tags/share.ts'
 import { hasFixedPort, type ServiceSpec, type Supervisor } from '../supervisor/index.ts'
 
 /** Measures the memory of this host. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { emptyShare, type Share } from '../placement/index.ts'
+import { emptyShare, type Share } from '../cluster/tags/share.ts'
 import { isHandingOver } from './scaled-service.ts'
 
 test('a leaving host waits for a host whose starts have failed earlier, but not for one whose starts fail now', () => {

@@ -13,7 +13,6 @@ import {
 import {
   balancerViewIn,
   type Call,
-  type NodeTags,
   peerOf,
   type Peers,
   parseShare,
@@ -21,19 +20,18 @@ import {
   type SharedState,
   shareTags,
 } from '../cluster/index.ts'
+import type { NodeTags } from '../announce/index.ts'
 import { Drains } from '../drain/index.ts'
 import type { Journal } from '../journal/index.ts'
 import {
   type Cause,
   type Effect,
-  emptyShare,
-  type Peer,
   Placement,
   readSavedPlacement,
-  type Share,
   type World,
 } from '../placement/index.ts'
-import { isPoolName } from '../pool/index.ts'
+import { emptyShare, type Peer, type Share } from '../cluster/tags/share.ts'
+import { isPoolName } from '../cluster/tags/tags.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Supervisor, Urgency } from '../supervisor/index.ts'
 import { CompleteDeploys } from './deploy-numbers.ts'

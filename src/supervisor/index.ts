@@ -31,3 +31,4 @@ export {
   type ServiceSpec,
 } from './spec.ts'
 export type { Drainer, ServiceStatus } from './status.ts'
+export { readEnvFile, readEnvFiles } from './drivers/env-file.ts'

@@ -8,14 +8,12 @@ import {
 } from '../../../src/cluster/index.ts'
 import {
   type Effect,
-  emptyShare,
   type OwnService,
-  type Peer,
   Placement,
   readSavedPlacement,
-  type Share,
   type World,
 } from '../../../src/placement/index.ts'
+import { emptyShare, type Peer, type Share } from '../../../src/cluster/tags/share.ts'
 import { BALANCER_ROLE } from '../../../src/cluster/tags/tags.ts'
 import type { Tags } from '../../../src/serf/index.ts'
 import type { SimulatedMember } from '../simulated-member.ts'

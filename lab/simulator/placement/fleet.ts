@@ -1,6 +1,7 @@
 import { assert, type Random } from '../../../src/base/index.ts'
 import { peerOf } from '../../../src/cluster/index.ts'
-import type { Effect, Peer } from '../../../src/placement/index.ts'
+import type { Effect } from '../../../src/placement/index.ts'
+import type { Peer } from '../../../src/cluster/tags/share.ts'
 import type { SerfMember } from '../../../src/serf/index.ts'
 import { SimulatedRing } from '../simulated-ring.ts'
 import { sum } from '../statistics.ts'

@@ -1,4 +1,4 @@
-import type { Peer } from '../../../src/placement/index.ts'
+import type { Peer } from '../../../src/cluster/tags/share.ts'
 import type { FleetPart } from './parts.ts'
 
 /** HAProxy's checks take this long to find a server down, and to find it up again. */

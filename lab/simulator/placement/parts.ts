@@ -1,13 +1,7 @@
 /** The settings of a fleet, and what its parts know of each other. */
 import type { Random } from '../../../src/base/index.ts'
-import type {
-  Effect,
-  Peer,
-  Placement,
-  Replica,
-  SavedPlacement,
-  Share,
-} from '../../../src/placement/index.ts'
+import type { Effect, Placement, Replica, SavedPlacement } from '../../../src/placement/index.ts'
+import type { Peer, Share } from '../../../src/cluster/tags/share.ts'
 import type { SerfMember } from '../../../src/serf/index.ts'
 import type { SimulatedRing } from '../simulated-ring.ts'
 import type { VirtualClock } from '../virtual-clock.ts'

@@ -11,7 +11,7 @@ import { type AgentConfig, loadConfig } from '../../config/index.ts'
 import { Configuring } from './configuring.ts'
 import { Generations } from './generations.ts'
 import type { EventHandlers } from '../../handlers/index.ts'
-import type { NodeTags } from '../../cluster/tags/node-tags.ts'
+import type { NodeTags } from '../../announce/node-tags.ts'
 import type { HostServices } from '../services/services.ts'
 
 let directory: string

@@ -81,7 +81,12 @@ export async function shareAddresses(
   scope.defer(balancing.onSettings(sharing.wake))
   scope.defer(balancing.drains.onChange(sharing.wake))
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && sharing.wake()))
-  scope.defer(peers.answer(CLAIM_CALL, ({ balancer, ips }) => sharing.takeGossipClaim(balancer, ips)))
+  scope.defer(
+    peers.answer(CLAIM_CALL, ({ balancer, ips }) => {
+      sharing.takeGossipClaim(balancer, ips)
+      return undefined
+    }),
+  )
   logChanges(sharing, node)
   components.add({
     api: { 'GET /v1/address-report': ({ since }) => sharing.report(since) },

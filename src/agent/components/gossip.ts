@@ -1,15 +1,14 @@
 import { isMainOfContainer } from '../../base/index.ts'
+import { followAddress } from '../follow-address.ts'
 import {
-  followAddress,
   isOwnQuery,
   keyAlerts,
-  NodeTags,
   pingBalancers,
   startEngine,
   startJoining,
   startPeers,
-  TagsFile,
 } from '../../cluster/index.ts'
+import { NodeTags, TagsFile, untilStarted } from '../../announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../handlers/index.ts'
 import type { SerfEvent } from '../../serf/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
@@ -110,7 +109,15 @@ export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
 /** Joins the ring in the background, and stays in it when the host's address changes. */
 export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
   const { config, gossip, scope, components } = node
-  startJoining(config, { ...node, onJoined: () => balancing?.updateServers() }, scope)
+  startJoining(
+    config,
+    {
+      whenReady: signal => untilStarted(node.supervisor, signal),
+      ...node,
+      onJoined: () => balancing?.updateServers(),
+    },
+    scope,
+  )
   if (gossip === undefined) return
   pingBalancers(gossip, node, scope)
   const restart = () => agent.restart()

@@ -1,6 +1,6 @@
 import { startApi } from '../../api/server.ts'
 import { componentLog, VERSION } from '../../base/index.ts'
-import { assertTagsFit } from '../../cluster/index.ts'
+import { assertTagsFit } from '../../announce/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import { Dashboard } from '../dashboard.ts'
 import { claimDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { StateFile } from '../../base/index.ts'
-import type { NodeTags } from '../../cluster/index.ts'
+import type { NodeTags } from '../../announce/index.ts'
 import {
   type ContainerWatcher,
   DockerProvider,

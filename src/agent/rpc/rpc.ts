@@ -19,7 +19,7 @@ import {
   startRpcServer,
 } from '../../serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { NodeTags } from '../../cluster/index.ts'
+import type { NodeTags } from '../../announce/index.ts'
 import { runtimeFacts } from './drivers/runtime-facts.ts'
 
 /** Serf's command `monitor` shows the `lines`. */

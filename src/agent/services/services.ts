@@ -16,14 +16,8 @@ import {
 } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { LeavingServices } from '../../drain/index.ts'
-import {
-  assertTagsFit,
-  balancersIn,
-  type NodeTags,
-  type PeerQueries,
-  traefikAgentsIn,
-  untilStarted,
-} from '../../cluster/index.ts'
+import { assertTagsFit, type NodeTags, untilStarted } from '../../announce/index.ts'
+import { balancersIn, type PeerQueries, traefikAgentsIn } from '../../cluster/index.ts'
 import type { KeptLines } from '../../logs/index.ts'
 import {
   envFileChanges,

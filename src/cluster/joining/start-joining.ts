@@ -1,33 +1,21 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { Supervisor } from '../../supervisor/index.ts'
-import type { AgentConfig } from '../../config/index.ts'
+import type { NodeSettings } from '../schema.ts'
 import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../joining/index.ts'
 
 interface JoiningDeps extends Deps {
   readonly serf: Engine
-  readonly supervisor: Supervisor
+  /** Resolves when this node's tags are worth telling. Only then it joins. */
+  readonly whenReady: (signal: AbortSignal) => Promise<void>
   readonly onJoined: () => void
-}
-
-/**
- * Before the node joins, it waits at most this long until its services are ready and in its
- * tags. Some scripts on balancers read a member's tags only when it joins.
- */
-const SERVICES_WAIT_MS = 3_000
-
-/** Waits until no service is starting, but at most `SERVICES_WAIT_MS`. */
-export async function untilStarted(supervisor: Supervisor, signal: AbortSignal): Promise<void> {
-  const haveAllStarted = () => supervisor.services().every(({ state }) => state !== 'starting')
-  await supervisor.waitUntil(haveAllStarted, SERVICES_WAIT_MS, signal)
 }
 
 const JOIN_EARLY_MS_MAX = 5_000
 
 /** Tries to join for a moment, while the agent still starts. Resolves even if nobody answers. */
 export async function joinEarly(
-  config: AgentConfig,
-  deps: Omit<JoiningDeps, 'onJoined' | 'supervisor'>,
+  config: NodeSettings,
+  deps: Omit<JoiningDeps, 'onJoined' | 'whenReady'>,
 ): Promise<void> {
   await using scope = new Scope()
   const { promise: ended, resolve: end } = deferred()
@@ -38,16 +26,16 @@ export async function joinEarly(
 }
 
 /** Joins the cluster in the background, and again if a member of the join list is missing. */
-export function startJoining(config: AgentConfig, deps: JoiningDeps, scope: Scope): void {
+export function startJoining(config: NodeSettings, deps: JoiningDeps, scope: Scope): void {
   scope.run(async signal => {
-    await untilStarted(deps.supervisor, signal)
+    await deps.whenReady(signal)
     await keepInCluster(config, deps, signal)
   })
 }
 
 async function keepInCluster(
-  { cluster, node }: AgentConfig,
-  deps: Omit<JoiningDeps, 'supervisor'>,
+  { cluster, node }: NodeSettings,
+  deps: Omit<JoiningDeps, 'whenReady'>,
   signal: AbortSignal,
 ): Promise<void> {
   const { serf, onJoined } = deps

@@ -10,7 +10,7 @@ import {
   type Scope,
 } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { AgentConfig } from '../../config/index.ts'
+import type { NodeSettings } from '../schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
 
@@ -42,7 +42,12 @@ export interface BalancerStreams {
  * If the port is taken, only this node cannot be asked.
  */
 export async function startPeers(
-  { cluster, api }: Pick<AgentConfig, 'cluster' | 'api'>,
+  {
+    cluster,
+    api,
+  }: Pick<NodeSettings, 'cluster'> & {
+    readonly api: { readonly peer_port?: number | false | undefined }
+  },
   { clock, log, serf, ring, backend }: PeersDeps,
   scope: Scope,
 ): Promise<Peers> {

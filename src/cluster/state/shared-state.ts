@@ -20,8 +20,7 @@ import {
 } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { PeerRequests } from '../peers/requests.ts'
-import type { NodeTags } from '../tags/node-tags.ts'
-import { stateTags } from '../tags/tags.ts'
+import { stateTags, type Tags } from '../tags/tags.ts'
 import { AntiEntropy } from './anti-entropy.ts'
 import { type EntryChange, ReplicatedMap } from './replicated-map.ts'
 import { Table } from './table.ts'
@@ -44,7 +43,7 @@ interface StateDeps {
   readonly log: Log
   readonly serf: Pick<Engine, 'local' | 'members' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
-  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  readonly tags: { setScaleTags(part: string, tags: Tags): void }
   /** Undefined without a ring key. */
   readonly keyring: RingKeys | undefined
   readonly file: Pick<StateFile<SavedState>, 'read' | 'write' | 'whenWritten'>

@@ -10,9 +10,8 @@
  *
  * If a member has both forms, only Muster's counts. The plain one is then for other software.
  */
-import { isPoolName, type NamedServer } from '../../pool/index.ts'
+import { isPlainBackend, isPoolName, poolsIn, poolTag, type Tags } from './tags.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { isPlainBackend, poolsIn, poolTag, type Tags } from './tags.ts'
 
 /** One server of a member. Ports are 1 to 65535, weights 0 to 256. */
 export interface Endpoint {
@@ -55,7 +54,7 @@ export function readEndpoints(tags: Tags, plainPool: string): EndpointReading {
 }
 
 /** Returns the servers that members announce. */
-export function namedServers(members: readonly SerfMember[]): NamedServer[] {
+export function namedServers(members: readonly SerfMember[]) {
   return members.flatMap(member => {
     // 'web' is the usual `plain_pool`. Only balancers have this setting.
     const { endpoints } = readEndpoints(member.tags, 'web')

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/index.ts'
-import { emptyShare, OBSTACLES, type Share } from '../../placement/index.ts'
+import { emptyShare, OBSTACLES, type Share } from './share.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { concurrenciesIn, sharesIn, shareTags } from './scale.ts'
 import { poolTag } from './tags.ts'

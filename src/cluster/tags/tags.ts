@@ -94,3 +94,8 @@ export function stateTags(digest: string): Tags {
 export function stateDigestIn(tags: Tags): string | undefined {
   return tags[STATE_TAG]
 }
+
+/** A pool's name has no dots, because the pool's second backend is called `<pool>.unsafe`. */
+export function isPoolName(text: unknown): text is string {
+  return typeof text === 'string' && /^[A-Za-z0-9_-]{1,48}$/.test(text)
+}

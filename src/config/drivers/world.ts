@@ -18,11 +18,11 @@ import {
   hasCode,
   isRoot,
   messageOf,
+  ownAddressesText,
   type PathEntry,
   uniqueHostName,
 } from '../../base/index.ts'
-import { ownAddressesText } from './own-address.ts'
-import { readEnvFile } from './env-file.ts'
+import { readEnvFile } from '../../supervisor/index.ts'
 
 /** The agent's machine: files, names and addresses that the configuration needs. */
 export interface ConfigWorld {

@@ -11,7 +11,7 @@ import {
 } from '../../../test/support/sample-facts.ts'
 import { isAtLeast, MISSING } from '../../base/index.ts'
 import { shareTags } from '../../cluster/index.ts'
-import { emptyShare, type Peer, type Share } from '../../placement/index.ts'
+import { emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
 import type { Demand } from '../../scaling/index.ts'
 import { replicasIn } from '../../scaling/replicas.ts'
 import { causeOf, nextStepOf, sentenceOf } from './alert.ts'

@@ -1,6 +1,6 @@
 /** Answers the questions about replicas that rules and sentences share. */
 import { sumOf } from '../../base/index.ts'
-import type { Obstacle } from '../../placement/index.ts'
+import type { Obstacle } from '../../cluster/tags/share.ts'
 import type { DemandTrouble, ReplicaHost, Replicas } from '../../scaling/index.ts'
 import type { Case, Named, ReplicasCase } from './cases.ts'
 

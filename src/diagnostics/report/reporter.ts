@@ -26,7 +26,6 @@ import {
 import { isBalancer, type Peers } from '../../cluster/index.ts'
 import type { Journal, JournalRecord } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
-import type { AgentConfig } from '../../config/index.ts'
 import { titleText, toShared } from '../alerts/groups.ts'
 import type { RequestAlert } from '../alerts/request-alert.ts'
 import { Heartbeat } from '../drivers/heartbeat.ts'
@@ -61,7 +60,12 @@ export interface ReporterDeps {
   readonly supervisor: Supervisor
   readonly journal: Journal
   /** The configuration in force. */
-  readonly config: () => AgentConfig
+  readonly config: () => {
+    readonly run_dir: string
+    readonly state_dir: string
+    readonly notify?: string | undefined
+    readonly dashboard: Pick<HealthReport, 'name' | 'colour'>
+  }
   readonly deploys: () => readonly ReportJob[]
   readonly lastApply: () => HealthReport['lastApply']
 }

@@ -13,9 +13,13 @@ import type { ContainerSite } from '../../routes/index.ts'
 import type { Overview } from '../../scaling/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { ServiceStatus } from '../../supervisor/index.ts'
-import type { BalancerSettings } from '../../config/index.ts'
 import type { BalancerDrains } from '../../drain/index.ts'
-import type { Balancer, BalancerStatus, ServerStatistics } from '../../haproxy/index.ts'
+import type {
+  Balancer,
+  BalancerSettings,
+  BalancerStatus,
+  ServerStatistics,
+} from '../../haproxy/index.ts'
 import type { Metrics } from '../../metrics/index.ts'
 import type { AddressStatus } from '../../vip/index.ts'
 import type { RaisedAlert, ReportedAlert } from '../alerts/facts.ts'

@@ -32,7 +32,7 @@ import {
   withPriorities,
 } from '../../routes/index.ts'
 import type { ServiceEndpoint } from '../../supervisor/index.ts'
-import type { AgentConfig } from '../../config/index.ts'
+import type { NodeSettings } from '../../cluster/schema.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import {
   type ContainerServer,
@@ -78,7 +78,12 @@ const EVENTS = [
 
 /** Finds the containers of this host. Resolves when those that are ready are known, at the latest after a second. */
 export async function watchContainers(
-  { docker, cluster }: Pick<AgentConfig, 'docker' | 'cluster'>,
+  {
+    docker,
+    cluster,
+  }: Pick<NodeSettings, 'cluster'> & {
+    readonly docker: { readonly socket: string; readonly exposed_by_default: boolean }
+  },
   deps: Deps,
   scope: Scope,
 ): Promise<ContainerWatcher> {

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { ProviderSettings } from '../../config/index.ts'
+import type { ProviderSettings } from '../schema.ts'
 import { connectToKubernetes } from './connection.ts'
 
 let home: string

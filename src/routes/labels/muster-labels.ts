@@ -1,5 +1,5 @@
 import { hintFor } from '../../base/index.ts'
-import { isPoolName } from '../../pool/index.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
 import {
   type ContainerFacts,
   exposedPort,

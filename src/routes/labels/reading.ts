@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { isPoolName } from '../../pool/index.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
 import { LABEL_POOL_PREFIX, type Route, ruleKey } from '../route-group.ts'
 
 /** The input for readers of labels and variables. It stays the same until the container is removed. */

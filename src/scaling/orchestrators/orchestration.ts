@@ -10,13 +10,8 @@ import {
   StateFile,
   TickTimer,
 } from '../../base/index.ts'
-import {
-  balancerViewIn,
-  callersOf,
-  callerTags,
-  namedServers,
-  type NodeTags,
-} from '../../cluster/index.ts'
+import { balancerViewIn, callersOf, callerTags, namedServers } from '../../cluster/index.ts'
+import type { NodeTags } from '../../announce/index.ts'
 import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'
 import type { PoolScale } from '../../pool/schema.ts'

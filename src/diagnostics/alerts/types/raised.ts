@@ -1,7 +1,7 @@
 /** Joins the alerts that other modules raise. Each module owns their codes, fields and words. */
 import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../acme/sentences.ts'
 import { CLUSTER_ALERTS, type ClusterAlert } from '../../../cluster/sentences.ts'
-import { CONFIG_ALERTS, type ConfigAlert } from '../../../config/sentences.ts'
+import { CONFIG_ALERTS, type ConfigAlert } from './configuration.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../../drain/sentences.ts'
 import { BALANCER_ALERTS, type BalancerAlert } from '../../../haproxy/sentences.ts'
 import { REGISTRY_ALERTS, type RegistryAlert } from '../../../providers/sentences.ts'

@@ -1,6 +1,6 @@
 /** Diagnoses of a service or pool with `scale`. */
 import { age, count, groupBy, has, ifKnown, is, NO_ANSWER, say, shell } from '../../../base/index.ts'
-import type { Obstacle } from '../../../placement/index.ts'
+import type { Obstacle } from '../../../cluster/tags/share.ts'
 import { type ReplicaHost, type Replicas, replicasSentence } from '../../../scaling/index.ts'
 import type { Case, ReplicasCase } from '../cases.ts'
 import { hostsWith, isSetByHand, sharedBy, stuckHosts } from '../replicas.ts'

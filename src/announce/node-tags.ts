@@ -1,16 +1,20 @@
 import { isDeepStrictEqual } from 'node:util'
-import { groupBy, type Log, messageOf } from '../../base/index.ts'
-import { encodeTags, type Engine, TAGS_BYTES_MAX, TagsTooLargeError } from '../../serf/index.ts'
+import { groupBy, type Log, messageOf } from '../base/index.ts'
+import { encodeTags, type Engine, TAGS_BYTES_MAX, TagsTooLargeError } from '../serf/index.ts'
 import {
   type ServiceEndpoint,
   type ServiceSpec,
   type ServiceStatus,
   endpointOf,
   type Supervisor,
-} from '../../supervisor/index.ts'
-import type { TagsFile } from '../drivers/tags-file.ts'
-import { hostsOf, otherBalancers, traefikAgentsIn } from './balancers.ts'
-import { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, shortenPoolTag } from './endpoints.ts'
+} from '../supervisor/index.ts'
+import type { TagsFile } from './drivers/tags-file.ts'
+import { hostsOf, otherBalancers, traefikAgentsIn } from '../cluster/tags/balancers.ts'
+import {
+  ENDPOINTS_WITHOUT_RANGES_MAX,
+  formatPoolTag,
+  shortenPoolTag,
+} from '../cluster/tags/endpoints.ts'
 import {
   CONTAINER_TAG,
   isBalancer,
@@ -19,7 +23,7 @@ import {
   shareTag,
   type Tags,
   TRAEFIK_TAG,
-} from './tags.ts'
+} from '../cluster/tags/tags.ts'
 
 interface OwnEndpoint extends ServiceEndpoint {
   readonly state: 'down' | 'ready' | 'draining'

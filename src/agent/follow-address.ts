@@ -1,13 +1,6 @@
-import type { Deps, Scope } from '../../base/index.ts'
-import { type AgentConfig, watchAddress } from '../../config/index.ts'
-
-/** A setting has an address that this host has lost. */
-export interface AddressAlert {
-  readonly code: 'address-gone'
-  readonly place: string
-  readonly ip: string
-  readonly present: string
-}
+import { type Deps, type Scope, watchAddress } from '../base/index.ts'
+import type { AgentConfig } from '../config/index.ts'
+import type { ClusterAlert } from '../cluster/sentences.ts'
 
 interface FollowDeps extends Omit<Deps, 'random'> {
   readonly readConfig: () => AgentConfig
@@ -24,8 +17,8 @@ export function followAddress(
   ip: string,
   { clock, log, readConfig, restart }: FollowDeps,
   scope: Scope,
-): () => AddressAlert[] {
-  let alerts: AddressAlert[] = []
+): () => ClusterAlert[] {
+  let alerts: ClusterAlert[] = []
   const onLook = (ips: readonly string[]) => {
     alerts = []
     const present = ips.find(own => !isShared(own, readConfig))

@@ -5,9 +5,12 @@ import {
   findAccount,
   foreignEntriesOf,
   isRoot,
+  messageOf,
+  parseEnvFile,
   type PathEntry,
   systemProgram,
 } from '../../base/index.ts'
+import type { ServiceSpec } from '../spec.ts'
 
 /** The kernel takes about 2 MiB of variables. */
 const BYTES_MAX = 2 ** 20
@@ -50,4 +53,20 @@ function ownerOf({ uid, gid, sharedWith }: PathEntry) {
     return findAccount(String(uid)) ?? { name: String(uid), uid, gid: NOBODY, groups: [NOBODY] }
   const group = sharedWith === 'group' ? gid : NOBODY
   return { name: 'nobody', uid: NOBODY, gid: group, groups: [group] }
+}
+
+/** Reads the files of a service's `env_file`. @throws an error that names the file */
+export function readEnvFiles(
+  { env_file = [], user, image }: Pick<ServiceSpec, 'env_file' | 'user' | 'image'>,
+  world = { readEnvFile },
+): NonNullable<ServiceSpec['envFiles']> {
+  return env_file.map(path => {
+    try {
+      // The user of a container is no user of this host.
+      const text = world.readEnvFile(path, image === undefined ? user : undefined)
+      return { path, variables: parseEnvFile(text) }
+    } catch (cause) {
+      throw new Error(`cannot read ${path}: ${messageOf(cause)}`, { cause })
+    }
+  })
 }

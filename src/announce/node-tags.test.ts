@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { type Log, silentLog } from '../../base/index.ts'
-import { decodeTags, type Engine, encodeTags, TagsTooLargeError } from '../../serf/index.ts'
-import { makeServiceSpec, type ServiceStatus } from '../../supervisor/index.ts'
-import { readEndpoints } from './endpoints.ts'
+import { type Log, silentLog } from '../base/index.ts'
+import { decodeTags, type Engine, encodeTags, TagsTooLargeError } from '../serf/index.ts'
+import { makeServiceSpec, type ServiceStatus } from '../supervisor/index.ts'
+import { readEndpoints } from '../cluster/tags/endpoints.ts'
 import { assertTagsFit, NodeTags } from './node-tags.ts'
 
 const endpoint = { pool: 'web', port: 30_000, weight: 200 }

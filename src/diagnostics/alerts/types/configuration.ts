@@ -1,5 +1,5 @@
 /** The alerts about the configuration in force, with their words. */
-import { type AlertTypes, say } from '../base/index.ts'
+import { type AlertTypes, say } from '../../../base/index.ts'
 
 /** The configuration in force is not the one that an operator would expect. */
 export type ConfigAlert =

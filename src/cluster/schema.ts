@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { parseHostPort } from '../base/index.ts'
+import { type Address, parseHostPort } from '../base/index.ts'
 import { address, count, duration, flag, listOf, path, section, text } from '../base/schema.ts'
 import { isClusterName } from '../joining/index.ts'
 
@@ -131,3 +131,16 @@ export const cluster = section({
     .describe('If two nodes have the same name, do not let the members vote which one keeps it.'),
   skip_leave_on_interrupt: flag.default(false).describe('On SIGINT the agent stops without leaving.'),
 })
+
+/** The settings of this node in the ring, with the names, addresses and keys that the machine adds. */
+export interface NodeSettings {
+  /** `isNamed`: the user has set `name`. Otherwise `name` is the host's name. */
+  readonly node: { readonly name: string; readonly isNamed: boolean }
+  /** `keys`: the keys of gossip, the primary key first. Undefined: gossip is not encrypted. */
+  readonly cluster: Omit<z.output<typeof cluster>, 'balancer_key'> & {
+    readonly balancer_key: Uint8Array | undefined
+    readonly snapshot: string
+    readonly rpc: Address | false
+    readonly keys: readonly Uint8Array[] | undefined
+  }
+}

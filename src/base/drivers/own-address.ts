@@ -1,7 +1,8 @@
 /** Notices that this host has got another address, for example by DHCP. */
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { type Clock, type Scope, sleep } from '../../base/index.ts'
+import { type Clock, sleep } from '../clock.ts'
+import type { Scope } from '../scope.ts'
 
 const WATCH_INTERVAL_MS = 2_000
 const LINK_LOCAL = /^(fe80:|169\.254\.)/i

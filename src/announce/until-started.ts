@@ -1,0 +1,13 @@
+import type { Supervisor } from '../supervisor/index.ts'
+
+/**
+ * Before the node joins, it waits at most this long until its services are ready and in its
+ * tags. Some scripts on balancers read a member's tags only when it joins.
+ */
+const SERVICES_WAIT_MS = 3_000
+
+/** Waits until no service is starting, but at most `SERVICES_WAIT_MS`. */
+export async function untilStarted(supervisor: Supervisor, signal: AbortSignal): Promise<void> {
+  const haveAllStarted = () => supervisor.services().every(({ state }) => state !== 'starting')
+  await supervisor.waitUntil(haveAllStarted, SERVICES_WAIT_MS, signal)
+}

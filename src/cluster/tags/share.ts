@@ -1,0 +1,94 @@
+/** The things that hosts and balancers announce about replicas. `scale.ts` writes them into tags. This file imports nothing. */
+
+/**
+ * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
+ * and already carries twice its usual load.
+ */
+export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail', 'hosts-missing'] as const
+export type Obstacle = (typeof OBSTACLES)[number]
+
+/** A host's announcement about one of its services. */
+export interface Share {
+  /** The limits in this host's settings. */
+  readonly min: number
+  readonly max: number
+  /** Undefined for a worker. */
+  readonly pool: string | undefined
+  /** The number in force, as this host knows it. */
+  readonly number: number
+  /** The replicas that are ready, and not draining. */
+  readonly serving: number
+  /** The replicas that are starting, and are counted on. */
+  readonly starting: number
+  /** The replicas that crash again and again, or start too slowly. The supervisor keeps trying. */
+  readonly failed: number
+  /** The serving replicas that the host wants to drain. Other hosts do not count on them. */
+  readonly marked: number
+  /** 1 if the host can start more replicas now, else 0. The exact number would change with free memory. */
+  readonly room: number
+  /** Set if `room` is 0. */
+  readonly obstacle: Obstacle | undefined
+  /** The host is drained, or is leaving. Its replicas serve until they are replaced. */
+  readonly isEmptied: boolean
+  /** The host has missed a deploy. */
+  readonly isOutdated: boolean
+  /** The number of the deploy whose version the host has. 0: its agent has just started, and has not told it. */
+  readonly took: number
+  /** The replicas that are being drained or stopped. The scheduler sets it, for `muster drain`. */
+  readonly stopping: number
+  /** The memory of one replica in MiB, for hosts that have never run one. 0: not known. The scheduler sets it. */
+  readonly megabytes: number
+  /** The requests that a replica works on at once, for balancers. 0: no limit. The scheduler sets it. */
+  readonly concurrency: number
+  /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
+  readonly isSettling: boolean
+  /** The host has often been away lately, or its starts have failed. It is last in line. */
+  readonly isUnstable: boolean
+  /** No replica may move: the version of a deploy is not proved, or the receiver has been seen to come and go. */
+  readonly vetoesMove: boolean
+}
+
+/** Returns the share of a host that runs nothing and has no room, with the given fields changed. */
+export function emptyShare(fields: Partial<Share> = {}): Share {
+  return {
+    min: 0,
+    max: 0,
+    pool: undefined,
+    number: 0,
+    serving: 0,
+    starting: 0,
+    failed: 0,
+    marked: 0,
+    room: 0,
+    obstacle: undefined,
+    isEmptied: false,
+    isOutdated: false,
+    took: 0,
+    stopping: 0,
+    megabytes: 0,
+    concurrency: 0,
+    isSettling: false,
+    isUnstable: false,
+    vetoesMove: false,
+    ...fields,
+  }
+}
+
+/** Another member of the ring. */
+export interface Peer {
+  readonly name: string
+  /** By gossip. A suspected member is still alive. */
+  readonly status: 'alive' | 'failed' | 'left'
+  /** By the name of the service. */
+  readonly shares: ReadonlyMap<string, Share>
+  /** Undefined if the member is no balancer. */
+  readonly balancer: BalancerView | undefined
+}
+
+/** A balancer's announcement. */
+export interface BalancerView {
+  /** The number of replicas that the traffic needs, by pool. */
+  readonly wanted: ReadonlyMap<string, number>
+  /** True if all servers of a host are down on this balancer. `host:port` asks about one. Can be true for a wrong name. */
+  isDown(host: string): boolean
+}
