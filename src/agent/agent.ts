@@ -2,7 +2,7 @@ import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/i
 import type { Engine } from '../serf/index.ts'
 import type { ServiceReason, Supervisor } from '../supervisor/index.ts'
 import type { Configuring } from './apply/configuring.ts'
-import { otherBalancers } from '../cluster/index.ts'
+import { otherBalancers } from '../cluster/tags/index.ts'
 import type { Components } from './component.ts'
 import { type HostServices, turnMsOf } from './services/services.ts'
 

@@ -28,7 +28,7 @@ import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import type { AgentConfig } from '../config/index.ts'
-import { otherBalancers } from '../cluster/index.ts'
+import { otherBalancers } from '../cluster/tags/index.ts'
 
 interface DashboardDeps {
   readonly clock: Clock

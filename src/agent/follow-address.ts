@@ -1,6 +1,6 @@
 import { type Deps, type Scope, watchAddress } from '../base/index.ts'
 import type { AgentConfig } from '../config/index.ts'
-import type { ClusterAlert } from '../cluster/sentences.ts'
+import type { ClusterAlert } from '../cluster/node/sentences.ts'
 
 interface FollowDeps extends Omit<Deps, 'random'> {
   readonly readConfig: () => AgentConfig

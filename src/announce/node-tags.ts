@@ -9,12 +9,14 @@ import {
   type Supervisor,
 } from '../supervisor/index.ts'
 import type { TagsFile } from './drivers/tags-file.ts'
-import { hostsOf, otherBalancers, traefikAgentsIn } from '../cluster/tags/balancers.ts'
 import {
   ENDPOINTS_WITHOUT_RANGES_MAX,
   formatPoolTag,
+  hostsOf,
+  otherBalancers,
   shortenPoolTag,
-} from '../cluster/tags/endpoints.ts'
+  traefikAgentsIn,
+} from '../cluster/tags/index.ts'
 import {
   CONTAINER_TAG,
   isBalancer,

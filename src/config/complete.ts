@@ -14,7 +14,7 @@ import type { ConfigWorld } from './drivers/world.ts'
 import { readBalancerKey, readKeys, readTagsFile } from './cluster-files.ts'
 import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
-import type { NodeSettings } from '../cluster/schema.ts'
+import type { NodeSettings } from '../cluster/node/schema.ts'
 
 type ClusterSettings = Settings['cluster']
 

@@ -18,7 +18,7 @@ import { ship } from '../logs/schema.ts'
 import { hostPortOf } from '../supervisor/index.ts'
 import { service } from '../supervisor/schema.ts'
 import { balancer } from './balancer.ts'
-import { cluster } from '../cluster/schema.ts'
+import { cluster } from '../cluster/node/schema.ts'
 import { providers } from '../providers/schema.ts'
 
 /** The facilities that Serf knows, in the order of RFC 5424, section 6.2.1. */

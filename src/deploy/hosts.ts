@@ -1,5 +1,5 @@
 import type { RequestOf } from '../api/index.ts'
-import type { PeerRequests } from '../cluster/index.ts'
+import type { PeerRequests } from '../cluster/peers/index.ts'
 import type { SerfMember } from '../serf/index.ts'
 
 export type Member = Pick<SerfMember, 'name' | 'status' | 'tags'>

@@ -1,6 +1,6 @@
 import { type AgentStatus, NotFoundError, type RequestOf } from '../api/index.ts'
 import { joinNames } from '../base/index.ts'
-import { isBalancer, poolsIn, sharesIn } from '../cluster/index.ts'
+import { isBalancer, poolsIn, sharesIn } from '../cluster/tags/index.ts'
 import type { Share } from '../cluster/tags/share.ts'
 import { spreadOf } from '../placement/index.ts'
 import { nextDeployNumber } from '../scheduler/index.ts'

@@ -4,7 +4,8 @@ import type { DrainAlert } from '../drain/sentences.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus } from '../supervisor/index.ts'
 import { type DrainCourse, POOL_CALL } from '../drain/index.ts'
-import { balancersIn, type PeerQueries } from '../cluster/index.ts'
+import { balancersIn } from '../cluster/tags/index.ts'
+import type { PeerQueries } from '../cluster/peers/index.ts'
 import { type Rollout, toSentence } from './sentences.ts'
 
 const STARTUP_MS = 2_000

@@ -1,6 +1,6 @@
 import type { RolloutReport } from '../api/index.ts'
 import { messageOf } from '../base/index.ts'
-import { sharesIn } from '../cluster/index.ts'
+import { sharesIn } from '../cluster/tags/index.ts'
 import type { Share } from '../cluster/tags/share.ts'
 import type { Scheduler } from '../scheduler/index.ts'
 import type { Engine } from '../serf/index.ts'

@@ -8,7 +8,8 @@ import {
   type RequestOf,
 } from '../api/index.ts'
 import { messageOf } from '../base/index.ts'
-import { otherBalancers, type Peers } from '../cluster/index.ts'
+import { otherBalancers } from '../cluster/tags/index.ts'
+import type { Peers } from '../cluster/peers/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
 import { addressSentence } from '../vip/sentences.ts'

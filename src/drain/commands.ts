@@ -4,7 +4,7 @@
  */
 import { type Handlers, RefusedError } from '../api/index.ts'
 import { type Clock, type Log, messageOf } from '../base/index.ts'
-import type { Peers } from '../cluster/index.ts'
+import type { Peers } from '../cluster/peers/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { SharedAddresses } from '../vip/index.ts'

@@ -1,5 +1,6 @@
 import type { Clock } from '../base/index.ts'
-import { isBalancer, type PeerRequests } from '../cluster/index.ts'
+import { isBalancer } from '../cluster/tags/index.ts'
+import type { PeerRequests } from '../cluster/peers/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { type Drains, type DrainTarget, nameOf } from './drains.ts'
 

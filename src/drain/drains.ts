@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { formatAddress } from '../base/index.ts'
-import type { SharedState, Table } from '../cluster/index.ts'
+import type { SharedState, Table } from '../cluster/state/index.ts'
 import { type DrainRecord, isServerName } from '../pool/index.ts'
 import { isPoolName } from '../cluster/tags/tags.ts'
 import type { Engine } from '../serf/index.ts'

@@ -18,7 +18,8 @@ import {
   stopDelayOf,
   type Supervisor,
 } from '../supervisor/index.ts'
-import { balancersIn, type PeerQueries, traefikAgentsIn } from '../cluster/index.ts'
+import { balancersIn, traefikAgentsIn } from '../cluster/tags/index.ts'
+import type { PeerQueries } from '../cluster/peers/index.ts'
 import type { NodeTags } from '../announce/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {

@@ -12,15 +12,9 @@ import { type Clock, formatCount, JobQueue } from '../base/index.ts'
 import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
 import { isPoolName } from '../cluster/tags/tags.ts'
 import type { Engine, SerfMember } from '../serf/index.ts'
-import {
-  balancersIn,
-  namedServers,
-  otherBalancers,
-  type Peers,
-  poolsIn,
-  type SharedState,
-  sharesIn,
-} from '../cluster/index.ts'
+import { balancersIn, namedServers, otherBalancers, poolsIn, sharesIn } from '../cluster/tags/index.ts'
+import type { Peers } from '../cluster/peers/index.ts'
+import type { SharedState } from '../cluster/state/index.ts'
 import type { MoveRefusal } from '../vip/index.ts'
 import { Drains, type DrainTarget } from './drains.ts'
 import { type AddressUse, moveRefusalText } from './held-addresses.ts'

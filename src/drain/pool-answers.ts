@@ -9,7 +9,7 @@ import type {
 } from '../haproxy/index.ts'
 import { memberOf, type NamedServer, poolOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
-import { unreadyPoolsIn } from '../cluster/index.ts'
+import { unreadyPoolsIn } from '../cluster/tags/index.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, Turns } from './turns.ts'
 

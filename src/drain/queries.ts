@@ -5,7 +5,7 @@ import type { OwnDrain, TrafficReport } from '../api/index.ts'
 import type { Address } from '../base/index.ts'
 import { isPoolName } from '../cluster/tags/tags.ts'
 import { isServerName } from '../pool/index.ts'
-import type { Call } from '../cluster/index.ts'
+import type { Call } from '../cluster/peers/index.ts'
 import type { PoolBelowMinimum } from './sentences.ts'
 
 /** Maximum wait for an answer. Balancers ask HAProxy first. */

@@ -1,5 +1,5 @@
 /** A host with `scale` is emptied: other hosts start its replicas, and only then it drains its own. */
-import { sharesIn } from '../cluster/index.ts'
+import { sharesIn } from '../cluster/tags/index.ts'
 import type { SerfMember } from '../serf/index.ts'
 import type { DrainTarget } from './drains.ts'
 import { sumOf } from '../base/index.ts'

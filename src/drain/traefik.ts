@@ -1,5 +1,6 @@
 import { type Address, type Clock, sleep } from '../base/index.ts'
-import { type PeerQueries, traefikAgentsIn } from '../cluster/index.ts'
+import type { PeerQueries } from '../cluster/peers/index.ts'
+import { traefikAgentsIn } from '../cluster/tags/index.ts'
 import type { Engine } from '../serf/index.ts'
 import { TRAEFIK_CALL } from './queries.ts'
 

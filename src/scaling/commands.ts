@@ -1,7 +1,8 @@
 /** Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the journal. */
 import { type Handlers, NotFoundError, RefusedError } from '../api/index.ts'
 import { hintFor, messageOf, say } from '../base/index.ts'
-import { poolsIn, type SharedState } from '../cluster/index.ts'
+import { poolsIn } from '../cluster/tags/index.ts'
+import type { SharedState } from '../cluster/state/index.ts'
 import type { Journal } from '../journal/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Supervisor } from '../supervisor/index.ts'

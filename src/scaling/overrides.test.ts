@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { type StateNode, StateRing } from '../../lab/simulator/state/ring.ts'
 import { Scope, seededRandom } from '../base/index.ts'
-import type { SharedState } from '../cluster/index.ts'
+import type { SharedState } from '../cluster/state/index.ts'
 import type { SerfMember } from '../serf/index.ts'
 import { Overrides } from './overrides.ts'
 

@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import { type Clock, REPLICAS_MAX, type Scope } from '../base/index.ts'
-import { peerOf, type SharedState, type Table } from '../cluster/index.ts'
+import { peerOf } from '../cluster/tags/index.ts'
+import type { SharedState, Table } from '../cluster/state/index.ts'
 import type { BalancerSettings } from '../haproxy/index.ts'
 import type { ServiceSpec } from '../supervisor/index.ts'
 import type { Engine } from '../serf/index.ts'

@@ -1,5 +1,6 @@
 import type { OwnScale } from '../api/index.ts'
-import { peerOf, type PeerRequests } from '../cluster/index.ts'
+import { peerOf } from '../cluster/tags/index.ts'
+import type { PeerRequests } from '../cluster/peers/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { Demand } from './demand.ts'
 import type { Overrides } from './overrides.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { shareTags } from '../cluster/index.ts'
+import { shareTags } from '../cluster/tags/index.ts'
 import { emptyShare, type Share } from '../cluster/tags/share.ts'
 import type { ReplicaUsage } from '../api/index.ts'
 import { PoolScaler } from './pool-scaler.ts'

@@ -1,6 +1,6 @@
 /** Finds the pools that a balancer scales, from its settings and from the tags of the ring. */
 import { groupBy } from '../base/index.ts'
-import { sharesIn } from '../cluster/index.ts'
+import { sharesIn } from '../cluster/tags/index.ts'
 import type { PoolSettings } from '../haproxy/index.ts'
 import type { Share } from '../cluster/tags/share.ts'
 import type { SerfMember } from '../serf/index.ts'

@@ -1,11 +1,6 @@
 import { groupBy, Listeners, type Log, type Scope } from '../base/index.ts'
-import {
-  balancerViewIn,
-  hostsOf,
-  otherBalancers,
-  type PeerRequests,
-  wantedTags,
-} from '../cluster/index.ts'
+import { balancerViewIn, hostsOf, otherBalancers, wantedTags } from '../cluster/tags/index.ts'
+import type { PeerRequests } from '../cluster/peers/index.ts'
 import type { NodeTags } from '../announce/index.ts'
 import type { Balancer, ServerStatus } from '../haproxy/index.ts'
 import { type Metrics, NO_REQUESTS, type Sample, type ServerSample } from '../metrics/index.ts'

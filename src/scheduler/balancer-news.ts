@@ -1,6 +1,6 @@
 import type { Handlers, OutlierOpinion } from '../api/index.ts'
 import { formatAddress, groupBy, type Scope } from '../base/index.ts'
-import { downTags, sharesIn } from '../cluster/index.ts'
+import { downTags, sharesIn } from '../cluster/tags/index.ts'
 import type { NodeTags } from '../announce/index.ts'
 import { isListed, memberOf, type Source } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'

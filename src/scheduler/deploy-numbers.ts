@@ -4,7 +4,7 @@
  */
 import * as z from 'zod'
 import type { Clock } from '../base/index.ts'
-import { isPlausibleTime, type SharedState, type Table } from '../cluster/index.ts'
+import { isPlausibleTime, type SharedState, type Table } from '../cluster/state/index.ts'
 import type { OwnService } from '../placement/index.ts'
 import type { SavedService } from './saved.ts'
 

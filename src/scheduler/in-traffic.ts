@@ -4,7 +4,8 @@
  */
 import type { ServersInTraffic } from '../api/index.ts'
 import { type Clock, groupBy } from '../base/index.ts'
-import { balancersIn, type PeerRequests } from '../cluster/index.ts'
+import { balancersIn } from '../cluster/tags/index.ts'
+import type { PeerRequests } from '../cluster/peers/index.ts'
 import { memberOf } from '../pool/index.ts'
 import type { Engine } from '../serf/index.ts'
 

@@ -1,7 +1,8 @@
 /** Balancers find the servers that hang or fail. The hosts of these servers replace them. */
 import type { OutlierOpinion } from '../api/index.ts'
 import { type Clock, type Scope, sleep } from '../base/index.ts'
-import { balancersIn, balancerViewIn, type PeerRequests } from '../cluster/index.ts'
+import { balancersIn, balancerViewIn } from '../cluster/tags/index.ts'
+import type { PeerRequests } from '../cluster/peers/index.ts'
 import type { Engine } from '../serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
 

@@ -1,5 +1,6 @@
 import { type Clock, groupBy, sleep } from '../base/index.ts'
-import { balancersIn, type PeerQueries } from '../cluster/index.ts'
+import { balancersIn } from '../cluster/tags/index.ts'
+import type { PeerQueries } from '../cluster/peers/index.ts'
 import { POOL_CALL, type PoolAnswer } from '../drain/index.ts'
 import type { Replica } from '../placement/index.ts'
 import type { Engine } from '../serf/index.ts'

@@ -1,6 +1,7 @@
 import { type Clock, HOST_REPLICAS_MAX, type Log, sumOf } from '../base/index.ts'
 import type { NodeTags } from '../announce/index.ts'
-import type { PeerQueries, SharedState } from '../cluster/index.ts'
+import type { PeerQueries } from '../cluster/peers/index.ts'
+import type { SharedState } from '../cluster/state/index.ts'
 import type { Drains } from '../drain/index.ts'
 import type { BalancerView, Peer, Share } from '../cluster/tags/share.ts'
 import type { OwnService, Replica } from '../placement/index.ts'

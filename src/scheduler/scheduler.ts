@@ -10,16 +10,9 @@ import {
   sumOf,
   TickTimer,
 } from '../base/index.ts'
-import {
-  balancerViewIn,
-  type Call,
-  peerOf,
-  type Peers,
-  parseShare,
-  shareText,
-  type SharedState,
-  shareTags,
-} from '../cluster/index.ts'
+import { balancerViewIn, peerOf, parseShare, shareText, shareTags } from '../cluster/tags/index.ts'
+import type { Call, Peers } from '../cluster/peers/index.ts'
+import type { SharedState } from '../cluster/state/index.ts'
 import type { NodeTags } from '../announce/index.ts'
 import { Drains } from '../drain/index.ts'
 import type { Journal } from '../journal/index.ts'

@@ -15,7 +15,7 @@ import {
 import { eventually } from '../../lab/harness/wait.ts'
 import { ScaleTier } from '../../lab/harness/scale-tier.ts'
 import { apiRequest } from '../../src/api/index.ts'
-import { sharesIn } from '../../src/cluster/index.ts'
+import { sharesIn } from '../../src/cluster/tags/index.ts'
 import { wantedOn } from '../support/wanted.ts'
 
 /** Starts the host `web-N`, whose service `web` has these settings. */

@@ -1,6 +1,6 @@
 import type { TierAgent } from '../../lab/harness/tier.ts'
 import { apiRequest } from '../../src/api/index.ts'
-import { balancerViewIn } from '../../src/cluster/index.ts'
+import { balancerViewIn } from '../../src/cluster/tags/index.ts'
 
 /** Returns the number of replicas that a balancer announces for a pool. */
 export async function wantedOn({ socket, name }: TierAgent, pool: string): Promise<number | undefined> {

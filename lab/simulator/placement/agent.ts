@@ -5,7 +5,7 @@ import {
   shareTags,
   sharesIn,
   wantedTags,
-} from '../../../src/cluster/index.ts'
+} from '../../../src/cluster/tags/index.ts'
 import {
   type Effect,
   type OwnService,

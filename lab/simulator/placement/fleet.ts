@@ -1,5 +1,5 @@
 import { assert, type Random } from '../../../src/base/index.ts'
-import { peerOf } from '../../../src/cluster/index.ts'
+import { peerOf } from '../../../src/cluster/tags/index.ts'
 import type { Effect } from '../../../src/placement/index.ts'
 import type { Peer } from '../../../src/cluster/tags/share.ts'
 import type { SerfMember } from '../../../src/serf/index.ts'

@@ -2,13 +2,8 @@
 import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import { type Clock, type Random, Scope, silentLog, sleep } from '../../../src/base/index.ts'
-import {
-  collectReplies,
-  type PeerRequests,
-  type SavedState,
-  SharedState,
-  type Table,
-} from '../../../src/cluster/index.ts'
+import { collectReplies, type PeerRequests } from '../../../src/cluster/peers/index.ts'
+import { type SavedState, SharedState, type Table } from '../../../src/cluster/state/index.ts'
 import type { SerfMember } from '../../../src/serf/index.ts'
 import { VirtualClock } from '../virtual-clock.ts'
 

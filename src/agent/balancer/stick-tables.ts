@@ -1,7 +1,8 @@
 /** Shares the stick tables with the other balancers, through the agents' port (docs/decisions/0032). */
 import type { Duplex } from 'node:stream'
 import { backoffMs, type Clock, type Log, messageOf, sleep } from '../../base/index.ts'
-import { type BalancerStreams, otherBalancers } from '../../cluster/index.ts'
+import type { BalancerStreams } from '../../cluster/peers/index.ts'
+import { otherBalancers } from '../../cluster/tags/index.ts'
 import type { RaisedAlert } from '../../diagnostics/index.ts'
 import type { Balancer, TableLink } from '../../haproxy/index.ts'
 import type { Engine } from '../../serf/index.ts'

@@ -7,7 +7,7 @@ import { type Clock, temporaryStorageOf } from '../../base/index.ts'
 import { reasonFields } from '../../diagnostics/index.ts'
 import type { Balancer } from '../../haproxy/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { otherBalancers } from '../../cluster/index.ts'
+import { otherBalancers } from '../../cluster/tags/index.ts'
 
 interface ReportDeps {
   readonly clock: Clock

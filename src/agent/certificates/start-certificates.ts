@@ -6,7 +6,9 @@ import type { Journal } from '../../journal/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { joinEarly, otherBalancers, type PeerRequests } from '../../cluster/index.ts'
+import { joinEarly } from '../../cluster/node/index.ts'
+import { otherBalancers } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
 
 interface CertificatesDeps extends Deps {
   readonly serf: Engine

@@ -1,7 +1,8 @@
 import * as z from 'zod'
 import { join } from 'node:path'
 import { componentLog, messageOf, MusterError } from '../../base/index.ts'
-import { type Call, isBalancer } from '../../cluster/index.ts'
+import type { Call } from '../../cluster/peers/index.ts'
+import { isBalancer } from '../../cluster/tags/index.ts'
 import { toSentence } from '../../diagnostics/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import {

@@ -9,7 +9,8 @@ import type { Components } from '../component.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
 import type { AgentLog } from '../rpc/rpc.ts'
 import type { StartupAbort } from '../services/services.ts'
-import type { Peers, SharedState } from '../../cluster/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
+import type { SharedState } from '../../cluster/state/index.ts'
 
 /** The things that the agent gets from its process. */
 export interface AgentDeps extends Deps {

@@ -1,13 +1,7 @@
 import { isMainOfContainer } from '../../base/index.ts'
 import { followAddress } from '../follow-address.ts'
-import {
-  isOwnQuery,
-  keyAlerts,
-  pingBalancers,
-  startEngine,
-  startJoining,
-  startPeers,
-} from '../../cluster/index.ts'
+import { isOwnQuery, startPeers } from '../../cluster/peers/index.ts'
+import { keyAlerts, pingBalancers, startEngine, startJoining } from '../../cluster/node/index.ts'
 import { NodeTags, TagsFile, untilStarted } from '../../announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../handlers/index.ts'
 import type { SerfEvent } from '../../serf/index.ts'

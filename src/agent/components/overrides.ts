@@ -6,7 +6,7 @@ import {
   scaleCommands,
   scaledNamesIn,
 } from '../../scaling/index.ts'
-import { hostsOf } from '../../cluster/index.ts'
+import { hostsOf } from '../../cluster/tags/index.ts'
 import { CompleteDeploys, type Scheduler } from '../../scheduler/index.ts'
 import type { NewNode } from './gossip.ts'
 

@@ -1,4 +1,4 @@
-import { otherBalancers } from '../../cluster/index.ts'
+import { otherBalancers } from '../../cluster/tags/index.ts'
 import { differingSettings, ownSharedSettings, readSharedSettings } from '../../config/index.ts'
 import type { RaisedAlert } from '../../diagnostics/index.ts'
 import type { Configuring } from '../apply/configuring.ts'

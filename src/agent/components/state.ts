@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { componentLog, StateFile } from '../../base/index.ts'
 import type { NodeTags } from '../../announce/index.ts'
-import { SavedState, SharedState } from '../../cluster/index.ts'
+import { SavedState, SharedState } from '../../cluster/state/index.ts'
 import type { NodeContext } from './context.ts'
 
 /** Loads this node's copy of the state that all hosts share, and keeps it equal to the others. */

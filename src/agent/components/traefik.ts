@@ -1,5 +1,5 @@
 import { componentLog } from '../../base/index.ts'
-import { sharesIn } from '../../cluster/index.ts'
+import { sharesIn } from '../../cluster/tags/index.ts'
 import { Drains, TRAEFIK_CALL } from '../../drain/index.ts'
 import { appliesTo, type WantedServer } from '../../pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../providers/index.ts'

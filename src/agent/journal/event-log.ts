@@ -1,7 +1,7 @@
 import type { EventPage, EventReport } from '../../api/index.ts'
 import { type Clock, formatAddress } from '../../base/index.ts'
 import type { SerfEvent, SerfMember } from '../../serf/index.ts'
-import { isOwnQuery } from '../../cluster/index.ts'
+import { isOwnQuery } from '../../cluster/peers/index.ts'
 
 /** Enough for a day if few members change. */
 const EVENTS_MAX = 4096

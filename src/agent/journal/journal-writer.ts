@@ -8,7 +8,7 @@ import {
   type Scope,
   VERSION,
 } from '../../base/index.ts'
-import { withoutScaleTags } from '../../cluster/index.ts'
+import { withoutScaleTags } from '../../cluster/tags/index.ts'
 import { reasonFields, toSentence } from '../../diagnostics/index.ts'
 import {
   type AgentEntry,

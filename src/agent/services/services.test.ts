@@ -12,7 +12,7 @@ import { POOL_CALL, SERVICE_CALL } from '../../drain/queries.ts'
 import { NodeTags } from '../../announce/node-tags.ts'
 import type { Journal } from '../../journal/index.ts'
 import { HostServices } from './services.ts'
-import type { PeerQueries } from '../../cluster/index.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
 
 // Real processes under a real supervisor; the cluster is one balancer that says how many requests
 // are left.

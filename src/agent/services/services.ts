@@ -17,7 +17,8 @@ import {
 import type { AgentConfig } from '../../config/index.ts'
 import { LeavingServices } from '../../drain/index.ts'
 import { assertTagsFit, type NodeTags, untilStarted } from '../../announce/index.ts'
-import { balancersIn, type PeerQueries, traefikAgentsIn } from '../../cluster/index.ts'
+import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { KeptLines } from '../../logs/index.ts'
 import {
   envFileChanges,

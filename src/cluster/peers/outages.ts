@@ -1,6 +1,6 @@
 import { InvalidAnswerError, KeyNeededError, PeerUnreachableError } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
-import type { ClusterAlert } from '../sentences.ts'
+import type { ClusterAlert } from '../node/sentences.ts'
 
 type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>
 

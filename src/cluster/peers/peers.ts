@@ -10,7 +10,7 @@ import {
   type Scope,
 } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { NodeSettings } from '../schema.ts'
+import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
 

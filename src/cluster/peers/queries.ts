@@ -5,7 +5,7 @@
 import type * as z from 'zod'
 import { type Log, messageOf } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import { balancersIn } from '../tags/balancers.ts'
+import { balancersIn } from '../tags/index.ts'
 import { BALANCER_ROLE } from '../tags/tags.ts'
 
 /** Muster's queries begin with this, as Serf's own begin with `_serf_`. */

@@ -28,7 +28,7 @@ import {
   type Log,
   withTimeout,
 } from '../../base/index.ts'
-import type { ClusterAlert } from '../sentences.ts'
+import type { ClusterAlert } from '../node/sentences.ts'
 import { Outages, type Purpose } from './outages.ts'
 
 const ASKED_AT_ONCE_MAX = 16

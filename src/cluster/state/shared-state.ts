@@ -19,7 +19,7 @@ import {
   type Timer,
 } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { PeerRequests } from '../peers/requests.ts'
+import type { PeerRequests } from '../peers/index.ts'
 import { stateTags, type Tags } from '../tags/tags.ts'
 import { AntiEntropy } from './anti-entropy.ts'
 import { type EntryChange, ReplicatedMap } from './replicated-map.ts'

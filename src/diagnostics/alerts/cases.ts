@@ -1,6 +1,6 @@
 /** Groups facts into cases, and answers the questions about a case that rules and sentences share. */
 import type { AddressReport, HistoryRecord } from '../../api/index.ts'
-import { isBalancer, poolsIn, unreadyPoolsIn } from '../../cluster/index.ts'
+import { isBalancer, poolsIn, unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import { type Detection, isListed, memberOf, toNamedServer } from '../../pool/index.ts'
 import type { ContainerSite } from '../../routes/index.ts'
 import type { Replicas } from '../../scaling/index.ts'

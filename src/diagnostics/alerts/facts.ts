@@ -10,7 +10,7 @@ import type {
   MemberReport,
   SharedAlert,
 } from '../../api/index.ts'
-import type { Endpoint } from '../../cluster/index.ts'
+import type { Endpoint } from '../../cluster/tags/index.ts'
 import type { DriftReport, MissingSetting } from '../../haproxy/index.ts'
 import type { BalancerProblem } from '../../haproxy/sentences.ts'
 import type { Detection, Source } from '../../pool/index.ts'

@@ -10,7 +10,7 @@ import {
   withFacts,
 } from '../../../test/support/sample-facts.ts'
 import { isAtLeast, MISSING } from '../../base/index.ts'
-import { shareTags } from '../../cluster/index.ts'
+import { shareTags } from '../../cluster/tags/index.ts'
 import { emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
 import type { Demand } from '../../scaling/index.ts'
 import { replicasIn } from '../../scaling/replicas.ts'

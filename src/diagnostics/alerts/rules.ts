@@ -1,6 +1,6 @@
 /** The rules that find alerts in the facts. `types/` has the words of each code. In each list, causes come before their symptoms. */
 import { groupBy, sumOf } from '../../base/index.ts'
-import { isBalancer } from '../../cluster/index.ts'
+import { isBalancer } from '../../cluster/tags/index.ts'
 import { RECENT_REQUESTS_MIN } from '../../metrics/index.ts'
 import { type Alert, makeAlert, makeCaseAlert } from './alert.ts'
 import {

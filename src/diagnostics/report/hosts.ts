@@ -1,6 +1,6 @@
 import type { HostList, HostRow, ReportPool } from '../../api/index.ts'
 import { groupBy, JobQueue, sleep, VERSION } from '../../base/index.ts'
-import { isBalancer, mayHaveServers, sharesIn } from '../../cluster/index.ts'
+import { isBalancer, mayHaveServers, sharesIn } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
 import { ANSWER_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
 import { sortedByName } from '../alerts/groups.ts'

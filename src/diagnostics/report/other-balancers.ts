@@ -1,7 +1,8 @@
 /** Balancers ask each other for their views: their errors, the impact on their users, and their last notification. */
 import type { BalancerView, Summary } from '../../api/index.ts'
 import { type Clock, say } from '../../base/index.ts'
-import { balancersIn, otherBalancers, type Peers } from '../../cluster/index.ts'
+import { balancersIn, otherBalancers } from '../../cluster/tags/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import { statusOf } from './impact.ts'
 import type { Notified } from './notifier.ts'

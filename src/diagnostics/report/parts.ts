@@ -19,7 +19,7 @@ import {
   parseHostPort,
   say,
 } from '../../base/index.ts'
-import { isBalancer } from '../../cluster/index.ts'
+import { isBalancer } from '../../cluster/tags/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../haproxy/index.ts'
 import { NO_SITE_POOL } from '../../pool/index.ts'
 import { addressBalancerText, addressRole, addressUseText } from '../../vip/sentences.ts'

@@ -23,7 +23,8 @@ import {
   StateFile,
   sumOf,
 } from '../../base/index.ts'
-import { isBalancer, type Peers } from '../../cluster/index.ts'
+import { isBalancer } from '../../cluster/tags/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
 import type { Journal, JournalRecord } from '../../journal/index.ts'
 import type { Supervisor } from '../../supervisor/index.ts'
 import { titleText, toShared } from '../alerts/groups.ts'

@@ -7,7 +7,8 @@ import {
   type RequestOf,
 } from '../../api/index.ts'
 import type { Clock } from '../../base/index.ts'
-import { isBalancer, type PeerRequests } from '../../cluster/index.ts'
+import { isBalancer } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { Engine } from '../../serf/index.ts'
 import { type Absence, absenceText } from './sentences.ts'
 import type { AllFigures } from './site-figures.ts'

@@ -14,7 +14,7 @@ import {
   otherBalancers,
   readEndpoints,
   traefikAgentsIn,
-} from '../../cluster/index.ts'
+} from '../../cluster/tags/index.ts'
 import type {
   AgentFacts,
   BalancerFacts,

@@ -1,7 +1,7 @@
 /** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
 import { createHash } from 'node:crypto'
 import type { HostEnvironment, ProbeFacts } from '../../api/index.ts'
-import { concurrenciesIn } from '../../cluster/index.ts'
+import { concurrenciesIn } from '../../cluster/tags/index.ts'
 import {
   formatAddress,
   groupBy,

@@ -1,6 +1,7 @@
 import type { HostFacts, HostServiceFacts } from '../../api/index.ts'
 import { backoffMs, type Clock } from '../../base/index.ts'
-import { type Peers, poolsIn, sharesIn, unreadyPoolsIn } from '../../cluster/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
+import { poolsIn, sharesIn, unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { Engine, SerfMember } from '../../serf/index.ts'
 import { unreadyPool } from '../alerts/cases.ts'
 import { isWell } from '../alerts/facts.ts'

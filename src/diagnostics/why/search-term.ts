@@ -2,7 +2,7 @@
 import { formatAddress } from '../../base/index.ts'
 import { matchesName, type NamedServer, resolveServer, toNamedServer } from '../../pool/index.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { poolsIn, readEndpoints, sharesIn } from '../../cluster/index.ts'
+import { poolsIn, readEndpoints, sharesIn } from '../../cluster/tags/index.ts'
 
 /** True if the search term means the server or its pool. An undefined term means all servers. */
 export function matchesServer(searchTerm: string | undefined, server: NamedServer): boolean {

@@ -32,7 +32,7 @@ import {
   withPriorities,
 } from '../../routes/index.ts'
 import type { ServiceEndpoint } from '../../supervisor/index.ts'
-import type { NodeSettings } from '../../cluster/schema.ts'
+import type { NodeSettings } from '../../cluster/node/schema.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import {
   type ContainerServer,

@@ -5,7 +5,8 @@ import type { Engine, SerfMember } from '../../serf/index.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { DockerProvider } from './docker-provider.ts'
-import { otherBalancers, type PeerRequests, routesVersionIn } from '../../cluster/index.ts'
+import { otherBalancers, routesVersionIn } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
 
 /** HAProxy or another agent may be restarting. */
 const RETRY_MS = 5_000

@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { Listeners, type Log, messageOf, StateFile } from '../../base/index.ts'
-import { isHostLocal } from '../../cluster/index.ts'
+import { isHostLocal } from '../../cluster/tags/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { HostContainers, type MemberContainers } from '../../routes/index.ts'
 import type { Engine } from '../../serf/index.ts'

@@ -1,5 +1,5 @@
 import { type Clock, Listeners, type Log, type Scope } from '../../base/index.ts'
-import { mayHaveServers } from '../../cluster/index.ts'
+import { mayHaveServers } from '../../cluster/tags/index.ts'
 import type { BalancerSettings, Cause } from '../../haproxy/index.ts'
 import type { Memberlist } from '../../memberlist/index.ts'
 import { memberOf, type NamedServer } from '../../pool/index.ts'

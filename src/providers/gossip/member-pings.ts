@@ -10,7 +10,7 @@ import type { PingResult } from '../../memberlist/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import type { AdmissionRefusal } from '../../routes/sentences.ts'
 import type { SerfMember } from '../../serf/index.ts'
-import { isContainerAgent } from '../../cluster/index.ts'
+import { isContainerAgent } from '../../cluster/tags/index.ts'
 
 /** The pause between two pings. It grows with the silence: after 100 s it is the maximum. */
 const PAUSE_MS_MIN = 250

@@ -9,7 +9,7 @@ import {
   serverName,
   sharesIn,
   usesPortOfPool,
-} from '../../cluster/index.ts'
+} from '../../cluster/tags/index.ts'
 
 const WITHDRAWN_PER_MEMBER_MAX = 64
 /** Maximum number of invalid tags that are logged. */

@@ -1,6 +1,6 @@
 import { ApiResponseError, type TraefikDocument } from '../../api/index.ts'
 import { type Address, type Clock, formatAddress, groupBy } from '../../base/index.ts'
-import { poolsIn } from '../../cluster/index.ts'
+import { poolsIn } from '../../cluster/tags/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import type { Engine } from '../../serf/index.ts'

@@ -10,7 +10,7 @@ import {
   StateFile,
   TickTimer,
 } from '../../base/index.ts'
-import { balancerViewIn, callersOf, callerTags, namedServers } from '../../cluster/index.ts'
+import { balancerViewIn, callersOf, callerTags, namedServers } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../announce/index.ts'
 import type { BalancerStatus, ServerStatus } from '../../haproxy/index.ts'
 import type { Journal } from '../../journal/index.ts'

@@ -1,4 +1,4 @@
-import type { Caller } from '../../cluster/index.ts'
+import type { Caller } from '../../cluster/tags/index.ts'
 import type { ScalingAlert } from '../sentences.ts'
 import { CallSchedule } from './call-schedule.ts'
 

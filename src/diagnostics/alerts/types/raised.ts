@@ -1,6 +1,6 @@
 /** Joins the alerts that other modules raise. Each module owns their codes, fields and words. */
 import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../acme/sentences.ts'
-import { CLUSTER_ALERTS, type ClusterAlert } from '../../../cluster/sentences.ts'
+import { CLUSTER_ALERTS, type ClusterAlert } from '../../../cluster/node/sentences.ts'
 import { CONFIG_ALERTS, type ConfigAlert } from './configuration.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../../drain/sentences.ts'
 import { BALANCER_ALERTS, type BalancerAlert } from '../../../haproxy/sentences.ts'

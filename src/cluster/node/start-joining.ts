@@ -1,6 +1,6 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/index.ts'
 import type { Engine } from '../../serf/index.ts'
-import type { NodeSettings } from '../schema.ts'
+import type { NodeSettings } from './schema.ts'
 import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../joining/index.ts'
 
 interface JoiningDeps extends Deps {

@@ -1,6 +1,6 @@
 import type { Deps, Scope, Timer } from '../../base/index.ts'
 import type { Serf } from '../../serf/index.ts'
-import { otherBalancers } from '../tags/balancers.ts'
+import { otherBalancers } from '../tags/index.ts'
 
 const INTERVAL_MS = 1_000
 /** Average number of pings that each balancer gets per second, from all members together. */

@@ -1,0 +1,26 @@
+/** tags: reads and writes the tags of members. No other module knows their format. */
+export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './balancers.ts'
+export { type Caller, callersOf, callerTags } from './callers.ts'
+export { type Endpoint, isHostLocal, namedServers, readEndpoints, serverName } from './endpoints.ts'
+export {
+  balancerViewIn,
+  concurrenciesIn,
+  downTags,
+  parseShare,
+  shareText,
+  peerOf,
+  sharesIn,
+  shareTags,
+  unreadyPoolsIn,
+  wantedTags,
+} from './scale.ts'
+export {
+  isBalancer,
+  isContainerAgent,
+  mayHaveServers,
+  poolsIn,
+  routesVersionIn,
+  usesPortOfPool,
+  withoutScaleTags,
+} from './tags.ts'
+export { ENDPOINTS_WITHOUT_RANGES_MAX, formatPoolTag, shortenPoolTag } from './endpoints.ts'
